@@ -1,6 +1,6 @@
 """Idempotency keys, which let a request take effect at most once (protocol section 2.8).
 
-A nonce prevents the replay of one signed transaction, but not a second transaction for the same
+The block rules prevent the replay of one transaction, but not a second transaction for the same
 payment. The sender can therefore name its *request*, which is the operations and the memo, with an
 idempotency key. Of all transactions of one sender with one key, at most one ever succeeds. That one
 is the *original*. Every later one is a *duplicate* if it has the same request, and otherwise a

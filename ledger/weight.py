@@ -14,7 +14,7 @@ from __future__ import annotations
 from typing import Final
 
 BASE_WEIGHT: Final = 20
-"""Queuing one transaction, and storing its receipt, its position in the chain and its nonce."""
+"""Queuing one transaction, and storing its receipt, its position in the chain and its id."""
 BYTES_PER_WEIGHT: Final = 8
 """The number of transaction bytes that add one unit, for decoding, sending and storing them."""
 SIGNATURE_WEIGHT: Final = 50

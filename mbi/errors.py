@@ -127,7 +127,7 @@ class ApiProblem(OperationFailed):
 
     Attributes:
         status: HTTP status code.
-        problem_code: The API's stable error code, such as ``nonce_used``.
+        problem_code: The API's stable error code, such as ``account_unknown``.
         detail: Human-readable explanation.
         request_id: Id of the request in the node's log, or an empty string.
     """

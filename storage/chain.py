@@ -34,7 +34,7 @@ from msgspec.structs import replace
 
 from consensus.rules import is_boundary
 from ledger.block import BLOCK_TRANSACTIONS_MAX, Block, Header, block_hash
-from ledger.block_rules import nonce_window_start_ms
+from ledger.block_rules import replay_window_start_ms
 from ledger.merkle import page_digests
 from ledger.records import VALIDITY_WINDOW_MS_MAX
 from ledger.transaction import Receipt
@@ -433,9 +433,9 @@ class ChainStore:
     def first_required_height(self, height: Height, retention_ms: int = 0) -> Height:
         """Return the first height that a node must retain if its head is at ``height``.
 
-        A starting node reads the blocks whose nonces may still be in use, and the blocks that the
-        topic index holds in memory. The next block may refer to the roots of any height from the
-        head's ``executed_height`` on.
+        A starting node reads the blocks whose transactions may be unexpired, and the blocks that
+        the topic index holds in memory. The next block may refer to the roots of any height from
+        the head's ``executed_height`` on.
 
         Args:
             height: The height of a retained block.
@@ -446,7 +446,7 @@ class ChainStore:
             be missing.
         """
         header = self.require_executed(height).header
-        cutoff_ms = min(nonce_window_start_ms(header.time_ms), header.time_ms - retention_ms)
+        cutoff_ms = min(replay_window_start_ms(header.time_ms), header.time_ms - retention_ms)
 
         def block_time_ms(other: int) -> int:
             return self.require_executed(other).header.time_ms

@@ -10,10 +10,9 @@ apply to all sources:
   transactions, so a forged transaction never uses up the mempool space of its alleged sender.
 - Validating a transaction that is then not admitted is *wasted* work. A source that causes too much
   wasted work is *paused*: its transactions are not validated for a while.
-- A nonce is *taken* if a pending or executed transaction of the same sender has it. An honest peer
-  can gossip a transaction with a taken nonce, because it is late or because the sender gave this
-  node a different transaction. Such gossip therefore does not count as wasted work, but a flood of
-  it is dropped undecoded.
+- A transaction is *known* if a pending or executed one has its id. An honest peer that is behind
+  gossips such transactions. They therefore do not count as wasted work, but a flood of them is
+  dropped undecoded.
 
 If there is no room or the source is paused, a client's request waits briefly and is then rejected.
 Gossiped transactions are dropped at once; the node fetches them later if a block contains them. In
@@ -30,8 +29,9 @@ from time import monotonic
 from typing import Final
 
 from consensus.ports import PeerId
+from ledger.errors import MalformedEncoding
 from ledger.records import Account
-from ledger.transaction import SENDER_SLICE, peek_nonce_key, wire_hash
+from ledger.transaction import SENDER_SLICE, peek_expiry_and_id, wire_hash
 from ledger.values import Digest
 from ledger.weight import size_weight
 from node.admission.queue import Batch, BatchQueue, ClientRequest, Submission, SubmitResult
@@ -69,8 +69,8 @@ WASTE_INTERVAL_S: Final = 0.1
 WASTE_SOURCES_MAX: Final = 4_096
 """Number of sources whose wasted weight is remembered. The oldest is evicted first."""
 
-TAKEN_NONCES_PER_S: Final = 25_000
-"""Rate of gossip with taken nonces, in weight per second, above which nonces are checked before
+KNOWN_GOSSIP_PER_S: Final = 25_000
+"""Rate of gossip with known transactions, in weight per second, above which ids are checked before
 decoding. Such gossip is normally rare, so the extra check would cost more than it saves."""
 
 QUEUE_FULL: Final = CapacityRejection(
@@ -140,7 +140,7 @@ class AdmissionControl:
         """The requests that wait for capacity."""
         self._client_waste = WasteBudget()
         self._peer_waste = WasteBudget()
-        self._taken_nonces = TokenBucket(rate=TAKEN_NONCES_PER_S, burst=TAKEN_NONCES_PER_S)
+        self._known_gossip = TokenBucket(rate=KNOWN_GOSSIP_PER_S, burst=KNOWN_GOSSIP_PER_S)
         self._retry_times_s: dict[int, float] = {}
         """The monotonic time at which each rejected transaction may be retried, oldest first. The
         key is the built-in ``hash`` of the transaction's bytes."""
@@ -257,13 +257,13 @@ class AdmissionControl:
         is_paused = self._peer_waste.is_paused(batch.source)
         # If the whole turn certainly fits into the mempool, no transaction needs its own check.
         has_room = mempool.has_ample_room(batch.unverified_weight + TURN_WEIGHT)
-        # The token bucket demands a wait only while the rate exceeds TAKEN_NONCES_PER_S.
-        checks_nonces = self._taken_nonces.wait_s(monotonic()) > 0
+        # The token bucket demands a wait only while the rate exceeds KNOWN_GOSSIP_PER_S.
+        checks_ids = self._known_gossip.wait_s(monotonic()) > 0
         served = 0
         while queued and served < TURN_WEIGHT:
             submission = queued.popleft()
             is_being_validated = submission.wire_hash in self.in_flight
-            if is_being_validated or (checks_nonces and self._is_nonce_taken(submission)):
+            if is_being_validated or (checks_ids and self._is_known_or_expired(submission)):
                 continue
             if is_paused:
                 self._reject(submission, SOURCE_PAUSED)
@@ -312,10 +312,18 @@ class AdmissionControl:
                 batch.queued = deque(item for item in queued if item.wire_hash not in wire_hashes)
         return found
 
-    def _is_nonce_taken(self, submission: Submission) -> bool:
-        nonce_key = peek_nonce_key(submission.wire)
-        is_pending = self._core.mempool.get_by_nonce_key(nonce_key) is not None
-        return is_pending or nonce_key in self._core.used_nonces
+    def _is_known_or_expired(self, submission: Submission) -> bool:
+        """Check an undecoded transaction. An expired one may be executed, with its id forgotten."""
+        core = self._core
+        try:
+            until_ms, transaction_id = peek_expiry_and_id(core.chain_id, submission.wire)
+        except MalformedEncoding:
+            return False  # Validation rejects it, and penalizes the peer.
+        return (
+            core.mempool.get_by_id(transaction_id) is not None
+            or transaction_id in core.used_ids
+            or until_ms < core.chain.head().header.time_ms
+        )
 
     def _capacity_rejection(self, submission: Submission) -> CapacityRejection | None:
         """Check an undecoded transaction against the limits of the mempool."""
@@ -341,9 +349,9 @@ class AdmissionControl:
         """Return whether the clients or the peers have used up their allowance of wasted work."""
         return self._client_waste.is_used_up() or self._peer_waste.is_used_up()
 
-    def on_nonce_taken(self, weight: int) -> None:
-        """Record the work for a gossiped transaction whose nonce was already taken."""
-        self._taken_nonces.take(weight, monotonic())
+    def on_known_gossip(self, weight: int) -> None:
+        """Record the work for a gossiped transaction that was already known."""
+        self._known_gossip.take(weight, monotonic())
 
     def charge_waste(self, batch: Batch, weight: int) -> None:
         """Charge the source of a batch for validating a transaction that was not admitted."""

@@ -4,7 +4,7 @@ Transactions wait in the validation queue undecoded. They leave it in groups of 
 which is an estimate of their CPU time (``ledger.weight``). Each group passes through these steps,
 cheapest first:
 
-1. Decode and weigh each transaction, and check its nonce, expiry and sender's authority. For a
+1. Decode and weigh each transaction, and check its id, expiry and sender's authority. For a
    client's transaction, first look up its idempotency key.
 2. Verify the signatures of the whole group together.
 3. Check any new public keys in the operations. This is expensive, so it is done only for
@@ -62,8 +62,6 @@ CONCURRENT_GROUPS_MAX: Final = 2
 """Number of groups that are validated at once. The second group keeps the verifier thread busy
 while the first is added to the mempool. The second group starts only when enough transactions are
 queued to fill it, so that single submissions still accumulate into groups."""
-
-_NONCE_CONFLICTS: Final = ("nonce_reserved", "nonce_used")
 
 Candidate = tuple[Submission, DecodedTransaction]
 """A decoded submission that has passed the steps so far."""
@@ -252,7 +250,7 @@ class Admission:
             if transaction.transaction.idempotency_key and submission.batch.request is not None:
                 result = self._used_key_result(transaction)
             if result is None and not are_all_new:
-                result = self._taken_nonce_result(transaction)
+                result = self._known_result(transaction)
             if result is None:
                 try:
                     submission.organisation = rules.validate(transaction).organisation
@@ -288,7 +286,7 @@ class Admission:
         keys = KeyValidator(self._core.cpu_timers, slice_weight)
         while True:
             submission, transaction = await queue.get()
-            result = self._taken_nonce_result(transaction)
+            result = self._known_result(transaction)
             if result is None:
                 try:
                     transaction = await keys.validate(transaction)
@@ -341,13 +339,13 @@ class Admission:
         mempool = self._core.mempool
         added: defaultdict[PeerId | None, list[bytes]] = defaultdict(list)
         with self._core.cpu_timers.measure("checks"):
-            # Nonces and capacity are checked again, because a block or another group may have used
-            # a nonce or filled the mempool while the signatures were being verified.
+            # Ids and capacity are checked again, because a block or another group may have brought
+            # the same transaction or filled the mempool while the signatures were being verified.
             now_ms = self._core.now_ms()
             are_all_new = self._are_all_new(candidates)
             has_room = mempool.has_ample_room(sum(item.weight for _, item in candidates))
             for submission, transaction in candidates:
-                result = None if are_all_new else self._taken_nonce_result(transaction)
+                result = None if are_all_new else self._known_result(transaction)
                 if result is None and not has_room:
                     result = self._capacity_result(submission, transaction)
                 if result is not None:
@@ -370,16 +368,16 @@ class Admission:
     # ------------------------------------------------------------------ single checks
 
     def _are_all_new(self, candidates: Sequence[Candidate]) -> bool:
-        """Return whether the nonce keys are distinct and neither pending nor finalized.
+        """Return whether the ids are distinct and neither pending nor finalized.
 
         This is almost always true, and one check per group is much cheaper than calling
-        :meth:`_taken_nonce_result` for each transaction.
+        :meth:`_known_result` for each transaction.
         """
-        nonce_keys = {transaction.nonce_key for _, transaction in candidates}
+        ids = {transaction.id for _, transaction in candidates}
         return (
-            len(nonce_keys) == len(candidates)
-            and self._core.used_nonces.isdisjoint(nonce_keys)
-            and self._core.mempool.are_nonces_free(nonce_keys)
+            len(ids) == len(candidates)
+            and self._core.used_ids.isdisjoint(ids)
+            and self._core.mempool.isdisjoint(ids)
         )
 
     def _capacity_result(
@@ -411,24 +409,13 @@ class Admission:
             original_id=original.transaction_id,
         )
 
-    def _taken_nonce_result(self, transaction: DecodedTransaction) -> SubmitResult | None:
-        """Return the result for a transaction whose nonce is taken, or None if it is free."""
-        pending = self._core.mempool.get_by_nonce_key(transaction.nonce_key)
-        if pending is not None:
-            if pending.transaction.id == transaction.id:
-                return SubmitResult(transaction.id, "known")
-            detail = (
-                f"nonce {transaction.transaction.nonce} of this sender is used by pending "
-                f"transaction {pending.transaction.id.hex()}; choose another nonce"
-            )
-            return self._reject(transaction.id, "nonce_reserved", detail, RETRY_AFTER_S)
-        if transaction.nonce_key not in self._core.used_nonces:
-            return None
-        finalized = self._finalized_result(transaction)
-        if finalized is not None:
-            return finalized
-        detail = "the sender used this nonce in a final transaction; choose another nonce"
-        return self._reject(transaction.id, "nonce_used", detail)
+    def _known_result(self, transaction: DecodedTransaction) -> SubmitResult | None:
+        """Return the result for a pending or recently executed id, or None if the id is new."""
+        if self._core.mempool.get_by_id(transaction.id) is not None:
+            return SubmitResult(transaction.id, "known")
+        if transaction.id in self._core.used_ids:
+            return SubmitResult(transaction.id, "finalized")
+        return None
 
     def _finalized_result(self, transaction: DecodedTransaction) -> SubmitResult | None:
         """Return the result for a transaction that is or may be in the chain, or else None."""
@@ -494,13 +481,14 @@ class Admission:
             # The peer is not at fault if this node has no room for the transaction.
             if result.code in (MEMPOOL_FULL.code, SENDER_QUOTA.code):
                 return
-            is_nonce_taken = result.status != "rejected" or result.code in _NONCE_CONFLICTS
-            if is_nonce_taken:
-                self._control.on_nonce_taken(size_weight(len(submission.wire)))
+            is_known = result.status != "rejected"
+            if is_known:
+                self._control.on_known_gossip(size_weight(len(submission.wire)))
                 if not wasted_weight:
                     return
-                # The nonce was taken during verification. An honest peer can lose such a race, so
-                # only the size is charged. If it were free, a peer could send many rivals at once.
+                # The id became known during verification. An honest peer can lose such a race, so
+                # only the size is charged. If it were free, a peer could send one transaction with
+                # many different signatures at once.
                 wasted_weight = 0
             # An honest peer never sends malformed bytes (a result without an id) or a bad
             # signature. All other rejections depend on this node's clock and state, which the peer

@@ -6,7 +6,6 @@ from consensus.messages import certificate_hash
 from consensus.ports import Built, RequestProposal
 from consensus.rules import EXECUTION_LAG_MAX
 from ledger.block import HEADER_VERSION, Header, block_hash, transactions_root
-from ledger.block_rules import AncestorNonces
 from ledger.transaction import DecodedTransaction
 from ledger.values import ZERO_DIGEST, Digest, Height, TimeMs, View, encode
 from node.blocks.block_size import BlockSizer
@@ -159,33 +158,29 @@ class BlockBuilder:
             if block.header.view >= view:
                 live[block.block_hash] = block
         latest_ms = max((block.header.time_ms for block in live.values()), default=TimeMs(0))
-        included = [block.wire_hashes for block in live.values()]
+        included = [block.transaction_ids for block in live.values()]
         return core.mempool.has_pending_outside(included, latest_ms)
 
     def _select_transactions(
         self, parent_hash: Digest, time_ms: TimeMs
     ) -> list[DecodedTransaction]:
         """Choose pending transactions, leaving out any that would make the block invalid."""
-        ancestors = list(self._pool.ancestors(parent_hash))
+        # Executed transactions have left the mempool, so only the other ancestors can be repeated.
+        ancestors = self._pool.ancestors(parent_hash)
         parameters = self._core.state.parameters
         latest_expiry_ms = time_ms + parameters.validity_window_ms
         selected = self._core.mempool.select(
             parameters=parameters,
             target_weight=self._block_sizer.target_weight,
-            excluded=[block.wire_hashes for block in ancestors],
+            excluded=[block.transaction_ids for block in ancestors],
             time_ms=time_ms,
         )
-        ancestor_nonces = [block.nonces for block in ancestors]
-        used = AncestorNonces(time_ms, [self._core.used_nonces, *ancestor_nonces])
-        # Usually no nonce key is used yet. One check of the whole set then saves a lookup for each.
-        are_all_unused = used.isdisjoint({transaction.nonce_key for transaction in selected})
         return [
             transaction
             for transaction in selected
             if transaction.transaction.until_ms <= latest_expiry_ms
             # The size limit may have been lowered while the transaction was being admitted.
             and len(transaction.wire) <= parameters.transaction_bytes_max
-            and (are_all_unused or transaction.nonce_key not in used)
         ]
 
     def _would_expire_transactions(
@@ -197,5 +192,5 @@ class BlockBuilder:
         network therefore produces an empty block when a pending transaction passes its expiry.
         Otherwise the client would learn of the expiry only with the next periodic empty block.
         """
-        included = [block.wire_hashes for block in self._pool.ancestors(parent_hash)]
+        included = [block.transaction_ids for block in self._pool.ancestors(parent_hash)]
         return self._core.mempool.has_pending_outside(included, parent.time_ms, time_ms)

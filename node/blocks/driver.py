@@ -278,7 +278,7 @@ class Driver:
         now_ms = core.now_ms()
         core.state.mark_stored(header.height)
         with core.cpu_timers.measure("checks"):
-            core.used_nonces.merge_block(header.time_ms, block.nonces)
+            core.used_ids.add_block(header.time_ms, block.transactions)
             latencies_s = core.mempool.remove_finalized(block.transactions, now_ms)
             latencies_s = without_clock_moves(latencies_s, now_ms)
             expired_ids = core.mempool.expire(header.time_ms)

@@ -8,7 +8,6 @@ from typing import Final
 
 from consensus.messages import Certificate, encode_certificate
 from ledger.block import Block, Header
-from ledger.block_rules import UsedNonces
 from ledger.errors import InvariantViolation
 from ledger.transaction import DecodedTransaction
 from ledger.validators import Validator
@@ -22,7 +21,7 @@ little more than a list of references."""
 
 @dataclass(slots=True, eq=False)
 class PoolBlock:
-    """A block with its decoded transactions, indexed to detect repeated transactions and nonces."""
+    """A block with its decoded transactions, indexed to detect repeated transactions."""
 
     block_hash: Digest
     wire_block: Block
@@ -31,16 +30,13 @@ class PoolBlock:
     is_validated: bool = False
     """Whether the body has been validated against the block's ancestors."""
     header: Header = field(init=False)
-    wire_hashes: set[Digest] = field(init=False)
-    nonces: UsedNonces = field(init=False)
-    """The nonce keys (sender and nonce) that the transactions use."""
+    transaction_ids: set[Digest] = field(init=False)
     weight: int = field(init=False)
     """The total weight of the transactions."""
 
     def __post_init__(self) -> None:
         self.header = self.wire_block.header
-        self.wire_hashes = {transaction.wire_hash for transaction in self.transactions}
-        self.nonces = UsedNonces(self.transactions)
+        self.transaction_ids = {transaction.id for transaction in self.transactions}
         self.weight = sum(transaction.weight for transaction in self.transactions)
 
     @property

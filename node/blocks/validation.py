@@ -20,7 +20,7 @@ from typing import Final, cast
 from consensus.messages import Proposal
 from consensus.ports import RequestValidation, Verdict
 from ledger.block import Header, transactions_root
-from ledger.block_rules import AncestorNonces, validate_body
+from ledger.block_rules import UsedIds, validate_body
 from ledger.errors import LedgerError
 from ledger.transaction import DecodedTransaction
 from ledger.values import DIGEST_BYTES, ZERO_DIGEST, Digest
@@ -157,8 +157,8 @@ class BlockValidator:
     def _validate_body(self, block: PoolBlock) -> None:
         """Raise ``LedgerError`` unless the body matches the header and obeys the block rules."""
         header = block.header
-        ancestor_nonces = [ancestor.nonces for ancestor in self._pool.ancestors(header.parent_hash)]
-        used = AncestorNonces(header.time_ms, [self._core.used_nonces, *ancestor_nonces])
+        used: list[UsedIds | set[Digest]] = [self._core.used_ids]
+        used += [ancestor.transaction_ids for ancestor in self._pool.ancestors(header.parent_hash)]
         validate_body(header, block.transactions, self._core.state.parameters, used)
         validate_next_validators(header, block.wire_block.next_validators)
         block.is_validated = True

@@ -23,7 +23,6 @@ from typing import Final, Literal, NamedTuple
 
 from msgspec import Struct
 
-from ledger.block_rules import NONCE_PERIOD_MS
 from ledger.errors import Expired, TooLarge
 from ledger.records import Parameters
 from ledger.transaction import DecodedTransaction
@@ -102,7 +101,6 @@ class Mempool:
         self.set_weights(weights)
         self._by_hash: dict[Digest, Entry] = {}
         self._by_id: dict[Digest, Entry] = {}
-        self._by_nonce_key: dict[bytes, Entry] = {}
         self._weight_by_organisation: defaultdict[str, int] = defaultdict(int)
         self._weight_by_sender: dict[bytes, int] = {}
         self._drop_reasons: OrderedDict[Digest, Dropped] = OrderedDict()
@@ -152,10 +150,6 @@ class Mempool:
         """Return the pending transaction with this id, which does not cover the signatures."""
         return self._by_id.get(transaction_id)
 
-    def get_by_nonce_key(self, nonce_key: bytes) -> Entry | None:
-        """Return the pending transaction with this sender and nonce."""
-        return self._by_nonce_key.get(nonce_key)
-
     def find(self, wire_hashes: Iterable[Digest]) -> dict[Digest, DecodedTransaction]:
         """Return the pending transactions among ``wire_hashes``, by wire hash."""
         get = self._by_hash.get
@@ -165,9 +159,9 @@ class Mempool:
             if (entry := get(digest)) is not None
         }
 
-    def are_nonces_free(self, nonce_keys: set[bytes]) -> bool:
-        """Return whether no pending transaction uses any of these nonce keys."""
-        return self._by_nonce_key.keys().isdisjoint(nonce_keys)
+    def isdisjoint(self, transaction_ids: set[Digest]) -> bool:
+        """Return whether no pending transaction has any of these ids."""
+        return self._by_id.keys().isdisjoint(transaction_ids)
 
     def received_ms(self, transaction_id: Digest) -> TimeMs | None:
         """Return when a recently finalized transaction entered this mempool, if it ever did."""
@@ -260,7 +254,7 @@ class Mempool:
         """Add a validated transaction without checking the limits.
 
         Args:
-            transaction: The transaction. No pending transaction may have the same nonce key.
+            transaction: The transaction. No pending or executed transaction may have the same id.
             organisation: The organisation of its sender.
             now_ms: The current time, recorded as the arrival time.
         """
@@ -268,7 +262,6 @@ class Mempool:
         body = transaction.transaction
         self._by_hash[transaction.wire_hash] = entry
         self._by_id[transaction.id] = entry
-        self._by_nonce_key[transaction.nonce_key] = entry
         # This runs for every transaction, so it repeats `reserve` to save a call.
         weight = transaction.weight
         self._weight_by_sender[body.sender] = self._weight_by_sender.get(body.sender, 0) + weight
@@ -279,13 +272,12 @@ class Mempool:
         if body.until_ms < self._earliest_expiry_ms:
             self._earliest_expiry_ms = body.until_ms
 
-    def _remove(self, wire_hash: Digest) -> Entry | None:
-        entry = self._by_hash.pop(wire_hash, None)
+    def _remove(self, transaction_id: Digest) -> Entry | None:
+        entry = self._by_id.pop(transaction_id, None)
         if entry is None:
             return None
         transaction = entry.transaction
-        del self._by_id[transaction.id]
-        del self._by_nonce_key[transaction.nonce_key]
+        del self._by_hash[transaction.wire_hash]
         self.release(transaction, entry.organisation)
         self.pending_weight -= transaction.weight
         self.bytes -= len(transaction.wire)
@@ -294,7 +286,7 @@ class Mempool:
     def remove_finalized(
         self, transactions: Sequence[DecodedTransaction], now_ms: TimeMs
     ) -> list[float]:
-        """Remove the transactions of a final block, and pending ones that use the same nonces.
+        """Remove the transactions of a final block, even if they are pending with other signatures.
 
         Returns:
             For each of the block's transactions that was pending here, the seconds since its
@@ -302,10 +294,8 @@ class Mempool:
         """
         latencies_s = []
         for transaction in transactions:
-            entry = self._remove(transaction.wire_hash)
-            if entry is None:
-                self._drop_conflicting(transaction)
-            else:
+            entry = self._remove(transaction.id)
+            if entry is not None:
                 latencies_s.append((now_ms - entry.received_ms) / 1000)
                 self._arrivals_ms[transaction.id] = entry.received_ms
         if len(self._arrivals_ms) > ARRIVAL_TIMES_KEPT:
@@ -324,23 +314,6 @@ class Mempool:
         best_throughput = max([ADMISSION_LIMIT_MIN, *self._finalized_by_second.values()])
         self.admission_limit = min(ADMISSION_LIMIT_MAX, best_throughput)
 
-    def _drop_conflicting(self, finalized: DecodedTransaction) -> None:
-        """Drop the pending transaction, if any, that has the nonce key of a finalized one."""
-        entry = self._by_nonce_key.get(finalized.nonce_key)
-        if entry is None:
-            return
-        pending = entry.transaction
-        self._remove(pending.wire_hash)
-        # The pending transaction is reported as rejected, except in two cases:
-        # - It has the same id. It is then the finalized transaction with different signatures.
-        # - It expires in a later nonce period. The ledger releases the nonce at the end of the
-        #   period in which the finalized transaction expires, so it could still become final.
-        pending_period = pending.transaction.until_ms // NONCE_PERIOD_MS
-        finalized_period = finalized.transaction.until_ms // NONCE_PERIOD_MS
-        if pending.id != finalized.id and pending_period <= finalized_period:
-            detail = f"transaction {finalized.id.hex()} used the sender's nonce first"
-            self._record_drop(pending.id, Dropped("rejected", "nonce_used", detail))
-
     def expire(self, final_ms: TimeMs) -> list[Digest]:
         """Drop the transactions that expired before ``final_ms``, and return their ids.
 
@@ -354,7 +327,7 @@ class Mempool:
         transactions = [entry.transaction for entry in self._by_hash.values()]
         expired = [item for item in transactions if item.transaction.until_ms < final_ms]
         for transaction in expired:
-            self._remove(transaction.wire_hash)
+            self._remove(transaction.id)
             detail = (
                 f"the transaction was valid until {time_text(transaction.transaction.until_ms)}, "
                 f"and a block dated {time_text(final_ms)} is final; sign it again"
@@ -368,17 +341,17 @@ class Mempool:
         """Drop the transactions that no block may include under new network parameters."""
         size_max = min(parameters.transaction_bytes_max, parameters.block_bytes_max)
         latest_expiry_ms = now_ms + parameters.validity_window_ms
-        for wire_hash, entry in list(self._by_hash.items()):
+        for entry in list(self._by_id.values()):
             transaction = entry.transaction
             size = len(transaction.wire)
             if size > size_max:
                 detail = f"the transaction has {size} bytes, and the limit is now {size_max} bytes"
                 self._record_drop(transaction.id, Dropped("rejected", TooLarge.code, detail))
-                self._remove(wire_hash)
+                self._remove(transaction.id)
             elif transaction.transaction.until_ms > latest_expiry_ms:
                 # The expiry is too far ahead for the new validity window. No reason is recorded,
                 # because the transaction becomes valid again as its expiry gets closer.
-                self._remove(wire_hash)
+                self._remove(transaction.id)
 
     def _record_drop(self, transaction_id: Digest, reason: Dropped) -> None:
         self._drop_reasons[transaction_id] = reason
@@ -401,17 +374,17 @@ class Mempool:
             target_weight: The weight to fill. The weight of the oldest transaction is added to this
                 target, so that even a heavy transaction is eventually included, with room for
                 others beside it.
-            excluded: Sets of wire hashes to skip, one for each unexecuted ancestor of the block.
+            excluded: Sets of ids to skip, one for each unexecuted ancestor of the block.
             time_ms: The block's timestamp. Transactions that expire before it are skipped.
 
         Returns:
             The transactions in order of arrival. They stay in the mempool until the block is final.
         """
-        excluded_hashes: set[Digest] = set().union(*excluded)
+        excluded_ids: set[Digest] = set().union(*excluded)
         entries = [
             entry
-            for wire_hash, entry in self._by_hash.items()
-            if wire_hash not in excluded_hashes
+            for transaction_id, entry in self._by_id.items()
+            if transaction_id not in excluded_ids
             and entry.transaction.transaction.until_ms >= time_ms
         ]
         if not entries:
@@ -472,25 +445,25 @@ class Mempool:
         """Return whether a transaction is pending that is in none of the ``excluded`` sets.
 
         Args:
-            excluded: Sets of wire hashes, one for each block that may still become final.
+            excluded: Sets of ids, one for each block that may still become final.
             since_ms: Ignore transactions that expire before this time.
             until_ms: If given, ignore transactions that expire at or after this time.
 
         Returns:
             True if at least one such transaction is pending.
         """
-        excluded_count = sum(len(hashes) for hashes in excluded)
+        excluded_count = sum(len(ids) for ids in excluded)
         if until_ms is None:
             are_all_unexpired = since_ms <= self._earliest_expiry_ms
-            # With more pending transactions than excluded hashes, at least one is not excluded.
+            # With more pending transactions than excluded ids, at least one is not excluded.
             if are_all_unexpired and len(self) > excluded_count:
                 return True
             until_ms = TimeMs(TIME_MS_MAX + 1)
         # Search from the newest transaction, which is the least likely to be in a block.
-        candidates: Iterable[Digest] = reversed(self._by_hash)
-        for hashes in excluded:
-            candidates = filterfalse(hashes.__contains__, candidates)
-        entries = (self._by_hash[digest] for digest in candidates)
+        candidates: Iterable[Digest] = reversed(self._by_id)
+        for ids in excluded:
+            candidates = filterfalse(ids.__contains__, candidates)
+        entries = (self._by_id[transaction_id] for transaction_id in candidates)
         return any(
             since_ms <= entry.transaction.transaction.until_ms < until_ms for entry in entries
         )

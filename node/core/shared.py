@@ -53,7 +53,7 @@ class Core:
         self.chain_id = database.chain_id
         self.chain = database.chain
         self.state = database.state
-        self.used_nonces = database.used_nonces
+        self.used_ids = database.used_ids
         self.epochs = Epochs(database.chain, database.state)
         self.progress = Progress(database.chain)
         self.mempool = Mempool(weights={})  # The organisations' weights are set later.

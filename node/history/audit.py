@@ -42,7 +42,7 @@ from consensus.rules import (
     value_matches_block,
 )
 from ledger.block import PARENT_CERTIFICATE_BYTES_MAX, Block, Header, block_hash
-from ledger.block_rules import AncestorNonces, UsedNonces, validate_body
+from ledger.block_rules import UsedIds, validate_body
 from ledger.crypto import verify, verify_many
 from ledger.errors import InvariantViolation, LedgerError
 from ledger.execution import BlockExecution, BlockOutcome, execute_genesis
@@ -223,7 +223,7 @@ class Replay(_CertifiedChain):
         scheduled it."""
         self._roots = [(genesis_outcome.state_root, genesis_outcome.history_root)]
         """The state root and history root after each block, by height."""
-        self._used_nonces = UsedNonces()
+        self._used_ids = UsedIds()
 
     def add(self, block: Block, certificate: Certificate | None) -> BlockOutcome:
         """Verify and execute the next block.
@@ -280,9 +280,8 @@ class Replay(_CertifiedChain):
         """Verify the body, and apply it to the state."""
         header = block.header
         transactions = self._verify_transactions(block)
-        used = AncestorNonces(header.time_ms, [self._used_nonces])
-        validate_body(header, transactions, self.state.parameters, used)
-        self._used_nonces.add_block(header.time_ms, transactions)
+        validate_body(header, transactions, self.state.parameters, [self._used_ids])
+        self._used_ids.add_block(header.time_ms, transactions)
         execution = BlockExecution(self.state, header, block.next_validators)
         for transaction in transactions:
             execution.apply(transaction)

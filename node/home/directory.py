@@ -26,14 +26,14 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from ledger.block import Block
-from ledger.block_rules import NONCE_PERIOD_MS, UsedNonces, nonce_window_start_ms
+from ledger.block_rules import EXPIRY_PERIOD_MS, UsedIds, replay_window_start_ms
 from ledger.crypto import SigningKey
 from ledger.errors import LedgerError
 from ledger.execution import execute_genesis
 from ledger.genesis import Genesis, chain_id, genesis_block, parse_genesis, successor_genesis
 from ledger.merkle import History
 from ledger.state import ENCODED_CACHE_BYTES, State
-from ledger.transaction import DecodedTransaction, decode_transaction, read_expiry_and_nonce_key
+from ledger.transaction import DecodedTransaction, decode_transaction, peek_expiry_and_id
 from ledger.validators import Validator, ValidatorSet
 from ledger.values import Digest, Epoch, PublicKey, Signature
 from node.errors import HaltedError, HomeError
@@ -134,7 +134,7 @@ def read_genesis(home: Path) -> Genesis:
 
 
 class Database:
-    """A stored chain, with the ledger state and the used nonces as of its head."""
+    """A stored chain, with the ledger state and the used transaction ids as of its head."""
 
     def __init__(
         self,
@@ -175,27 +175,27 @@ class Database:
                 f"(state root {self.state.root.hex()}, expected {head.state_root.hex()}). "
                 f"{replacement_advice(store.path)}"
             )
-        self.used_nonces = self._load_used_nonces()
-        """The sender and nonce of each recently executed transaction, to reject replays."""
+        self.used_ids = self._load_used_ids()
+        """The id of each recently executed transaction, to reject replays."""
 
-    def _load_used_nonces(self) -> UsedNonces:
-        """Read the nonces of the executed transactions that may not have expired yet."""
+    def _load_used_ids(self) -> UsedIds:
+        """Read the ids of the executed transactions that may not have expired yet."""
         head = self.chain.head()
-        # Time is divided into periods of NONCE_PERIOD_MS. A nonce stays in use until the end of the
-        # period in which its transaction expires.
-        period_start_ms = head.header.time_ms // NONCE_PERIOD_MS * NONCE_PERIOD_MS
-        earliest_block_ms = nonce_window_start_ms(head.header.time_ms)
-        # Find the oldest block whose nonces may still be in use, and read from there to the head.
+        # A running node keeps an id until the end of the period in which its transaction expires.
+        period_start_ms = head.header.time_ms // EXPIRY_PERIOD_MS * EXPIRY_PERIOD_MS
+        earliest_block_ms = replay_window_start_ms(head.header.time_ms)
+        # Find the oldest block whose ids may still be needed, and read from there to the head.
         first_height = head.height
         for executed in self.chain.executed_blocks(first=0, last=head.height, reverse=True):
             if executed.header.time_ms < earliest_block_ms:
                 break
             first_height = executed.height
-        used = UsedNonces()
+        used = UsedIds()
         for block in self.chain.blocks(first_height, head.height):
-            for until_ms, nonce_key in map(read_expiry_and_nonce_key, block.transactions):
+            for wire in block.transactions:
+                until_ms, transaction_id = peek_expiry_and_id(self.state.chain_id, wire)
                 if until_ms >= period_start_ms:
-                    used.add(until_ms, nonce_key)
+                    used.add(until_ms, transaction_id)
         return used
 
     def unexecuted_blocks(self, epoch: Epoch, count: int) -> list[Block]:

@@ -311,18 +311,6 @@ class TooManyRejections(Problem):
     status = 429
 
 
-class NonceReserved(Problem):
-    """A pending transaction of this sender uses the same nonce.
-
-    If this is a different payment, sign it again with another nonce. If it is meant to replace the
-    pending transaction, first wait for that transaction's outcome. A nonce is reserved only until
-    its transaction expires, so two transactions with the same nonce but different expiry times can
-    both take effect.
-    """
-
-    status = 429
-
-
 class RateLimited(Problem):
     """This client has used up its share of the node's CPU time.
 

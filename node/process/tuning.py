@@ -32,7 +32,7 @@ M_MMAP_THRESHOLD: Final = -3
 MMAP_THRESHOLD_BYTES: Final = 2 * 1024 * 1024
 """Allocations of at least this size use ``mmap`` instead of the heap, so their memory returns to
 the system when they are freed. A full block of payments is smaller and comes from the heap. The
-table in which a busy node records one minute's used nonces is larger and uses ``mmap``."""
+table in which a busy node records one minute's used ids is larger and uses ``mmap``."""
 
 THREAD_SWITCH_INTERVAL_S: Final = 0.0005
 """Python's thread switch interval when signatures are verified one by one. The default is 5 ms."""
@@ -100,7 +100,7 @@ def _set_mmap_threshold() -> None:
     """Make glibc return large allocations to the system when they are freed.
 
     By default, glibc raises its mmap threshold to the size of the largest allocation freed so far.
-    The large tables of used nonces then come from the heap. When such a table is freed, small
+    The large tables of used ids then come from the heap. When such a table is freed, small
     allocations take parts of its space, so the next table does not fit there and the heap grows. A
     fixed threshold prevents this.
     """

@@ -39,8 +39,10 @@ from tests.support.genesis import (
     key_of,
     make_genesis,
     make_key,
+    make_seed,
     validator,
 )
+from tests.support.zip215 import sign_differently
 
 BLOCK_INTERVAL_MS: Final = 1_000
 LAG: Final = 2
@@ -292,6 +294,12 @@ class Chain:
 
     def decoded(self, wires: Sequence[bytes]) -> list[DecodedTransaction]:
         return [decode_transaction(self.chain_id, wire) for wire in wires]
+
+    def variant(self, wire: bytes, signer: str = "alice") -> DecodedTransaction:
+        """Return a transaction of one signer with the same id and another valid signature."""
+        preimage = decode_transaction(self.chain_id, wire).preimage
+        signature = sign_differently(make_seed(signer), preimage)
+        return decode_transaction(self.chain_id, wire[: -len(signature)] + signature)
 
     def anchor(self, sender: str = "gov-1") -> bytes:
         """Return an encoded transaction that writes a new anchor."""

@@ -46,9 +46,14 @@ INVOICES: Final = "bank/INVOICES"
 
 
 @cache
+def make_seed(name: str) -> bytes:
+    """Derive the seed of a signing key from a name."""
+    return sha256(b"test key " + name.encode())
+
+
 def make_key(name: str) -> SigningKey:
     """Derive a signing key from a name."""
-    return SigningKey(sha256(b"test key " + name.encode()))
+    return SigningKey(make_seed(name))
 
 
 def address(name: str) -> Address:

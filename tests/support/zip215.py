@@ -89,6 +89,14 @@ def sign(secret: int, message: bytes, torsion_r: Point, torsion_key: Point) -> t
     return key, r + s.to_bytes(32, "little")
 
 
+def sign_differently(seed: bytes, message: bytes) -> bytes:
+    """Return a valid signature of an ordinary key that is not the one of RFC 8032."""
+    hashed = int.from_bytes(sha512(seed).digest()[:32], "little")
+    secret = hashed % 2**254 // 8 * 8 + 2**254  # RFC 8032, section 5.1.5.
+    _, signature = sign(secret, message, IDENTITY, IDENTITY)
+    return signature
+
+
 IDENTITY: Point = (0, 1, 1, 0)
 
 

@@ -7,7 +7,6 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from ledger.block_rules import NonceUsed
 from ledger.errors import TooLarge
 from ledger.execution import simulate
 from ledger.json_codec import record_to_json
@@ -86,8 +85,7 @@ async def simulate_transaction(node: Node, request: web.Request, body: bytes) ->
     # Count the decoded transaction, and later the records, against the server's memory limit.
     request[CONNECTION].reserve(DECODED_SIZE_FACTOR * len(body))
     await asyncio.sleep(0)  # Let other tasks run between the expensive steps.
-    # A transaction whose id or nonce is already in use cannot be executed, and changes nothing.
-    refusal = _taken_nonce_simulation(node, transaction)
+    refusal = _already_submitted(node, transaction)
     if refusal is not None:
         return refusal
     receipt, detail, writes = simulate(node.state, transaction, now_ms())
@@ -119,33 +117,23 @@ async def simulate_transaction(node: Node, request: web.Request, body: bytes) ->
     )
 
 
-def _taken_nonce_simulation(node: Node, transaction: DecodedTransaction) -> Simulation | None:
-    """Return the result for a transaction whose id or nonce is taken, or None if both are free.
-
-    A nonce is taken if a final or pending transaction of the same sender uses it. The pair of
-    sender and nonce is the transaction's ``nonce_key``.
+def _already_submitted(node: Node, transaction: DecodedTransaction) -> Simulation | None:
+    """Return the result for a transaction that is final or pending, and None for any other.
 
     Raises:
         Pruned: The transaction is too old for this node to know whether it was executed.
     """
     location = node.chain.locate_transaction(transaction.id)
-    pending = node.mempool.get_by_nonce_key(transaction.nonce_key)
     if location is not None:
         code = "already_final"
         detail = f"it is already final in block {location.height}, and cannot be executed again"
     elif node.chain.may_have_pruned(transaction.transaction.until_ms):
         raise pruned_problem(node)
-    elif transaction.nonce_key in node.used_nonces:
-        code = NonceUsed.code
-        detail = "the sender has used its nonce in a final transaction"
-    elif pending is None:
-        return None
-    elif pending.transaction.id == transaction.id:
+    elif node.mempool.get_by_id(transaction.id) is not None:
         code = "already_pending"
         detail = "it has already been submitted, and is waiting for a block"
     else:
-        code = "nonce_reserved"
-        detail = f"its nonce is used by the pending transaction {pending.transaction.id.hex()}"
+        return None
     return Simulation(
         height=node.state.height,
         would_succeed=False,

@@ -3,6 +3,7 @@
 ``TEST_CLOCK`` names a file with an offset for the wall clock; see :mod:`tests.cluster.clock`.
 ``TEST_NO_RESOLVER`` simulates an unresponsive DNS server, so that name lookups hang.
 ``TEST_SLOW_DISK`` names a file. While it exists, every write to the database is delayed.
+``TEST_FORGING_LEADER`` makes a leader replace each new transaction by a copy with a foreign signer.
 """
 
 import os
@@ -47,3 +48,34 @@ if "TEST_SLOW_DISK" in os.environ:
         real_write(store, batch)
 
     LevelDBStore.write = write  # type: ignore[method-assign]
+
+if "TEST_FORGING_LEADER" in os.environ:
+    from ledger.crypto import SigningKey
+    from ledger.transaction import DecodedTransaction, decode_transaction, sign_transaction
+    from node.blocks.builder import BlockBuilder
+
+    real_select = BlockBuilder._select_transactions  # noqa: SLF001
+    replaced: set[bytes] = set()
+
+    def select(builder: BlockBuilder, *arguments: Any) -> list[DecodedTransaction]:
+        """Propose a forged copy the first time that a transaction is selected."""
+        chain_id = builder._core.chain_id  # noqa: SLF001
+        selected = real_select(builder, *arguments)
+        for index, decoded in enumerate(selected):
+            if decoded.id not in replaced:
+                replaced.add(decoded.id)
+                body = decoded.transaction
+                keys = [SigningKey(bytes(32))]
+                wire = sign_transaction(
+                    chain_id,
+                    body.sender,
+                    body.nonce,
+                    body.until_ms,
+                    body.operations,
+                    "",
+                    keys,
+                )
+                selected[index] = decode_transaction(chain_id, wire)
+        return selected
+
+    BlockBuilder._select_transactions = select  # type: ignore[assignment,method-assign]  # noqa: SLF001

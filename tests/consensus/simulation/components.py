@@ -147,8 +147,8 @@ class NodeComponents:
         for wire in wires:
             try:
                 decoded = self.universe.decode(wire)
-                is_pending = self.mempool.get_by_nonce_key(decoded.nonce_key) is not None
-                if is_pending or decoded.nonce_key in self.core.used_nonces:
+                is_pending = self.mempool.get_by_id(decoded.id) is not None
+                if is_pending or decoded.id in self.core.used_ids:
                     continue
                 AdmissionRules(self.state, now_ms, head_time_ms).validate(decoded)
             except LedgerError:

@@ -26,6 +26,7 @@ from consensus.guard import Guard, Quarantine
 from consensus.messages import Certificate, Proposal
 from consensus.ports import Effect, EpochOpened, Outbox, PeerId, Persist, Restored, Verdict
 from consensus.views import Tally
+from ledger import block_rules
 from ledger.block import Block, Header, block_hash
 from ledger.validators import ValidatorSet, Value, VoteKind
 from ledger.values import ZERO_DIGEST, Digest, StrictDecoder, View
@@ -303,8 +304,8 @@ MUTANTS: Final = (
         lambda options: has_actor("flooder", options) and options.safety_ms >= 6_000,
     ),
     Mutant(
-        "used nonces unchecked",
-        (validation, "AncestorNonces", lambda *_: frozenset()),
+        "repeated transactions unchecked",
+        (block_rules, "_validate_no_repeats", lambda *_: None),
         scenario=forgery_scenario("V6 transaction of an ancestor"),
     ),
     Mutant(

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from ledger.block import Block, Header
-from ledger.block_rules import AncestorNonces, UsedNonces, validate_body
+from ledger.block_rules import UsedIds, validate_body
 from ledger.crypto import verify_many
 from ledger.errors import ExecutionError
 from ledger.genesis import parse_genesis
@@ -26,15 +26,14 @@ def replay(name: str) -> Iterator[tuple[DecodedTransaction, Receipt]]:
     document = load(name)
     chain = Chain(parse_genesis(json.dumps(document["genesis"]).encode()))
     assert chain.chain_id.hex() == document["chain_id"]
-    nonces = UsedNonces()
+    used = UsedIds()
     for case in document["blocks"]:
         header = msgspec.msgpack.decode(bytes.fromhex(case["header"]), type=Header)
         wire = bytes.fromhex(case["transaction"])
         (decoded,) = chain.decoded([wire])
         assert all(verify_many(decoded.signature_items()))
-        used = AncestorNonces(header.time_ms, [nonces])
-        validate_body(header, [decoded], chain.state.parameters, used)
-        nonces.add_block(header.time_ms, [decoded])
+        validate_body(header, [decoded], chain.state.parameters, [used])
+        used.add_block(header.time_ms, [decoded])
 
         outcome = chain.add(Block(header, b"", [wire], ())).outcome
         (receipt,) = outcome.receipts

@@ -37,7 +37,7 @@ def html(status: int) -> bytes:
     [
         ("/v1/status", NOT_READY, STATUS, ExitCode.UNREACHABLE, "is not ready: peers: 1"),
         ("/v1/status", html(200), STATUS, ExitCode.UNREACHABLE, "not a node"),
-        (SUBMIT, problem(409, "nonce_used"), SEND, ExitCode.FAILED, "the test (request r-1)"),
+        (SUBMIT, problem(409, "account_unknown"), SEND, ExitCode.FAILED, "the test (request r-1)"),
         # Queries and simulations change nothing, so their outcome is never unknown.
         ("/v1/status", NO_RESPONSE, STATUS, ExitCode.UNREACHABLE, "closed the connection"),
         (SIMULATE, NO_RESPONSE, f"{SEND} --dry-run", ExitCode.UNREACHABLE, "closed the connection"),

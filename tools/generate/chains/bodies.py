@@ -101,46 +101,34 @@ def _expiry(script: LinkedScript) -> None:
         script.offer(f"a transaction that {case}", result, script.child(wire))
 
 
-def _nonces(script: LinkedScript) -> None:
+def _replays(script: LinkedScript) -> None:
     offer, child = script.offer, script.child
+    repeated = "transaction_repeated"
 
-    def wire(sender: str, nonce: int, until_ms: int | None = None, memo: str = "") -> bytes:
-        return script.wire(sender, ANCHOR, nonce=nonce, until_ms=until_ms, memo=memo)
-
-    once = wire("gov-1", 1000)
-    offer("the same transaction twice", "nonce_used", child(once, once))
-    block = child(once, script.anchor(), wire("gov-1", 1000, script.next_time_ms))
-    offer("two transactions with one nonce key", "nonce_used", block)
-    offer("two senders with one nonce", "ok", child(once, wire("com-1", 1000)))
+    def wire(sender: str, until_ms: int, reference: str, **options: Any) -> bytes:
+        anchor = replace(ANCHOR, reference=reference)
+        return script.wire(sender, anchor, nonce=1000, until_ms=until_ms, **options)
 
     minute_ms = (script.next_time_ms // MINUTE_MS + 1) * MINUTE_MS
-    next_minute_ms = minute_ms + MINUTE_MS
-    early = wire("gov-1", 1001, until_ms=minute_ms)
-    late = wire("com-1", 1002, until_ms=next_minute_ms - 1)
-    failing = wire("alice", 1003, until_ms=next_minute_ms)
-    script.extend(
-        "three nonces are used", child(early, late, failing), "ok", "ok", "account_unknown"
-    )
-    offer("a replay", "nonce_used", child(early))
-    offer("a replay before the original is executed", "nonce_used", child(early, executed_height=0))
-    offer("a replay of a failed transaction", "nonce_used", child(failing))
-    offer("a used nonce in another transaction", "nonce_used", child(wire("gov-1", 1001)))
-    offer("a nonce that another sender used", "ok", child(wire("com-1", 1001)))
+    last_ms = minute_ms + MINUTE_MS
+    once = wire("gov-1", last_ms, "INV/1")
+    variant = script.variant(once, "gov-1").wire
+    offer("the same transaction twice", repeated, child(once, once))
+    offer("one id with two valid signatures", repeated, child(once, variant))
+    offer("two transactions with one nonce", "ok", child(once, wire("gov-1", last_ms, "INV/2")))
 
-    script.extend("preparation", child(time_ms=minute_ms + 1))
-    for case, result, sender, nonce, time_ms in (
-        ("in the last millisecond of its minute", "nonce_used", "gov-1", 1001, next_minute_ms - 1),
-        ("in the first millisecond after its minute", "ok", "gov-1", 1001, next_minute_ms),
-        ("that expired 1 ms ago, in the previous minute", "ok", "com-1", 1002, next_minute_ms),
-        ("whose minute has just begun", "nonce_used", "alice", 1003, next_minute_ms + 1),
-    ):
-        block = child(wire(sender, nonce, until_ms=time_ms + MINUTE_MS), time_ms=time_ms)
-        offer(f"a nonce {case}", result, block)
-    again = script.wire(
-        "gov-1", replace(ANCHOR, reference="INV/2"), nonce=1001, until_ms=next_minute_ms + MINUTE_MS
-    )
-    script.extend("a free nonce is used again", child(again, time_ms=next_minute_ms))
-    offer("a replay of the second use of a nonce", "nonce_used", child(again))
+    forged = wire("gov-1", last_ms, "INV/1", signers=["alice"])
+    script.extend("a stranger uses the sender and nonce", child(forged), "insufficient_signatures")
+    script.extend("the sender's own transaction still succeeds", child(once))
+    offer("a replay", repeated, child(once))
+    offer("a replay with another valid signature", repeated, child(variant))
+    block = child(once, executed_height=script.head.height - 1)
+    offer("a replay before the original is executed", repeated, block)
+    offer("a replay of a failed transaction", repeated, child(forged))
+
+    script.extend("a nonce takes effect a second time", child(wire("gov-1", last_ms, "INV/2")))
+    script.extend("preparation", child(time_ms=last_ms - 1))
+    offer("a replay in its last valid millisecond", repeated, child(once, time_ms=last_ms))
 
 
 def _idempotency_keys(script: LinkedScript) -> None:
@@ -168,10 +156,8 @@ def _new_parameters(script: LinkedScript) -> None:
     offer("the new limits apply after the boundary block", "block_too_large", child(*wires))
     script.section = "5.2"
     _expiry(script)
-    (used,) = script.decoded([change])
-    reused = script.wire("gov-1", ANCHOR, nonce=used.transaction.nonce, until_ms=until_ms)
-    block = child(reused, time_ms=until_ms)
-    offer("a nonce outlasts its epoch and a shorter window", "nonce_used", block)
+    block = child(change, time_ms=until_ms)
+    offer("an id outlasts its epoch and a shorter window", "transaction_repeated", block)
 
 
 def document() -> dict[str, Any]:
@@ -180,7 +166,7 @@ def document() -> dict[str, Any]:
     _commitments(script)
     _signatures(script)
     _expiry(script)
-    _nonces(script)
+    _replays(script)
     _idempotency_keys(script)
     _new_parameters(script)
     return script.document()

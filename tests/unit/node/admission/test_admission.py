@@ -77,7 +77,7 @@ class Harness:
     def finalize(self, transaction: DecodedTransaction, height: int = 1) -> None:
         """Extend the chain so that the transaction is in the block at this height."""
         self.chain.blocks(height - 1)
-        self.chain.records.used_nonces.add_block(self.chain.next_time_ms, [transaction])
+        self.chain.records.used_ids.add_block(self.chain.next_time_ms, [transaction])
         self.chain.execute(transaction)
 
     def is_pending(self, wire: bytes) -> bool:
@@ -152,29 +152,20 @@ async def test_a_final_transaction_is_reported_with_its_height(harness: Harness)
 async def test_a_transaction_finalized_long_ago_is_not_reported_as_expired(
     harness: Harness,
 ) -> None:
-    """Its nonce has been released by then. A client that is told "expired" might pay twice."""
+    """Its id has been forgotten by then. A client that is told "expired" might pay twice."""
     transaction = harness.chain.transaction("alice", PAY)
     harness.finalize(transaction, height=9)
     harness.now_ms = transaction.transaction.until_ms + DAY_MS
     harness.chain.execute(time_ms=harness.now_ms)
-    harness.chain.records.used_nonces.add_block(TimeMs(harness.now_ms), [])
+    harness.chain.records.used_ids.add_block(TimeMs(harness.now_ms), [])
     result = await harness.submit_one(transaction.wire)
     assert result.status == "finalized"
 
 
-async def test_a_second_transaction_with_the_same_nonce_is_rejected(harness: Harness) -> None:
-    """This holds while the first transaction is pending, and after it is final."""
-    final = harness.chain.transaction("alice", PAY_TWO, nonce=5)
-    harness.finalize(final)
-    assert (await harness.submit_one(harness.wire(nonce=5))).code == "nonce_used"
-    await harness.submit_one(harness.chain.wire("alice", PAY_TWO, nonce=6))
-    pending, rival = await harness.admission.submit(
-        [harness.wire(nonce=7), harness.wire("bob", nonce=6)]
-    )
-    assert (pending.status, rival.status) == ("accepted", "accepted")
-    assert (await harness.submit_one(harness.wire(nonce=6))).code == "nonce_reserved"
-    both = [harness.wire(nonce=8), harness.chain.wire("alice", PAY_TWO, nonce=8)]
-    assert [one.code for one in await harness.admission.submit(both)] == [None, "nonce_reserved"]
+async def test_different_transactions_with_one_nonce_are_admitted(harness: Harness) -> None:
+    harness.finalize(harness.chain.transaction("alice", pay("bob", 3), nonce=5))
+    both = [harness.wire(nonce=5), harness.chain.wire("alice", PAY_TWO, nonce=5)]
+    assert [one.status for one in await harness.admission.submit(both)] == ["accepted"] * 2
 
 
 async def test_a_transaction_finalized_during_verification_does_not_enter_the_mempool(
@@ -588,32 +579,38 @@ async def test_a_flood_of_expired_gossip_is_paused_without_a_penalty(harness: Ha
     assert harness.penalties == []
 
 
-@pytest.mark.parametrize("is_final", [True, False])
-@pytest.mark.parametrize("nonce", [0, 127, 128, 2**8, 2**16, 2**32, 2**64 - 1])
-async def test_late_or_conflicting_gossip_does_not_pause_its_peer_and_a_flood_is_not_decoded(
-    monkeypatch: pytest.MonkeyPatch, nonce: int, is_final: bool
+@pytest.mark.parametrize("stage", ["pending", "final", "forgotten"])
+async def test_late_gossip_does_not_pause_its_peer_and_a_flood_is_not_decoded(
+    monkeypatch: pytest.MonkeyPatch, stage: str
 ) -> None:
-    """An honest peer relays both kinds: a sender can give each node another transaction."""
     monkeypatch.setattr(control, "WASTE_ALLOWANCE", 1)
-    monkeypatch.setattr(control, "TAKEN_NONCES_PER_S", 1)
+    monkeypatch.setattr(control, "KNOWN_GOSSIP_PER_S", 1)
     harness = Harness(monkeypatch)
-    transaction = harness.chain.transaction("alice", PAY, nonce=nonce)
-    rival = harness.chain.wire("alice", PAY_TWO, nonce=nonce)
-    redundant = [transaction.wire, with_bad_signature(transaction.wire), rival]
+    expiry_ms = GENESIS_TIME_MS + 5_000
+    transaction = harness.chain.transaction("alice", PAY, until_ms=expiry_ms)
+    variant = harness.chain.variant(transaction.wire)
+    redundant = [transaction.wire, with_bad_signature(transaction.wire), variant.wire]
     decoded_counts = []
     with running(harness.admission.run()):
-        if is_final:
-            harness.finalize(transaction)
-        else:
+        if stage == "pending":
             await harness.submit_one(transaction.wire)
+        else:
+            harness.finalize(transaction)
+        if stage == "forgotten":
+            harness.now_ms += DAY_MS
+            harness.chain.execute(time_ms=harness.now_ms)
+            harness.chain.records.used_ids.add_block(TimeMs(harness.now_ms), [])
         for sender in ("bob", "carol"):
-            fresh = harness.wire(sender, nonce=nonce)
+            fresh = harness.chain.wire(sender, PAY, until_ms=harness.now_ms + 60_000)
             with patch.object(pipeline, "decode_transaction", wraps=decode_transaction) as decode:
                 harness.admission.on_gossip(PEER, [*redundant, fresh])
                 await until(partial(harness.is_pending, fresh))
             decoded_counts.append(decode.call_count)
-    assert decoded_counts[0] > decoded_counts[1] == 1
-    assert harness.penalties == []
+        assert decoded_counts[0] > decoded_counts[1] == 1
+        assert harness.penalties == []
+        # The cheap check neither fails on malformed bytes nor hides them.
+        harness.admission.on_gossip(PEER, [b"", transaction.wire[:-1], b"\x91" * 5_000])
+        await until(lambda: len(harness.penalties) == 3)
 
 
 async def test_the_queued_copy_of_a_paused_peer_does_not_hide_another_copy(

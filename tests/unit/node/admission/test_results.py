@@ -96,7 +96,7 @@ class Pipeline:
         self.core.mempool.add(transaction, "bank", self.chain.next_time_ms)
 
     def finalize(self, transaction: DecodedTransaction) -> None:
-        self.core.used_nonces.add_block(self.chain.next_time_ms, [transaction])
+        self.core.used_ids.add_block(self.chain.next_time_ms, [transaction])
         self.chain.execute(transaction)
 
 
@@ -111,28 +111,16 @@ def with_bad_signature(transaction: DecodedTransaction) -> bytes:
     return transaction.wire[:-64] + make_key("mallory").sign(b"forged")
 
 
-async def test_a_pending_nonce_is_a_temporary_rejection_that_names_both_transactions(
+async def test_a_transaction_with_another_signature_has_the_status_of_its_id(
     pipeline: Pipeline,
 ) -> None:
-    pending = pipeline.payment(1, nonce=5)
+    pending, final = pipeline.payment(), pipeline.payment()
     pipeline.make_pending(pending)
-    rival = pipeline.payment(2, nonce=5)
-    result = await pipeline.submit(rival.wire)
-    assert (result.id, result.code) == (rival.id, "nonce_reserved")
-    assert result.retry_after_s == RETRY_AFTER_S
-    assert pending.id.hex() in str(result.detail)
-
-
-async def test_a_finalized_nonce_is_a_permanent_rejection_for_other_transactions(
-    pipeline: Pipeline,
-) -> None:
-    final = pipeline.payment(1, nonce=5)
     pipeline.finalize(final)
-    assert await pipeline.submit(final.wire) == SubmitResult(final.id, "finalized")
-    rival = pipeline.payment(2, nonce=5)
-    result = await pipeline.submit(rival.wire)
-    assert (result.id, result.code, result.retry_after_s) == (rival.id, "nonce_used", None)
-    assert "nonce" in str(result.detail)
+    for wire in (pending.wire, pipeline.chain.variant(pending.wire).wire):
+        assert await pipeline.submit(wire) == SubmitResult(pending.id, "known")
+    for wire in (final.wire, pipeline.chain.variant(final.wire).wire):
+        assert await pipeline.submit(wire) == SubmitResult(final.id, "finalized")
 
 
 async def test_a_signature_rejection_names_the_chain_id(pipeline: Pipeline) -> None:
@@ -288,14 +276,14 @@ async def test_a_bad_signature_or_key_is_charged_the_full_weight(
     assert charges == [payment.weight, weak.weight] * 2
 
 
-async def test_gossip_that_loses_a_race_for_its_nonce_is_charged_only_by_size(
+async def test_gossip_that_loses_a_race_for_its_id_is_charged_only_by_size(
     pipeline: Pipeline, charges: list[int]
 ) -> None:
     late = pipeline.payment()
-    rival = pipeline.payment(2, nonce=500)
+    rival = pipeline.payment(2)
     await pipeline.start_verifying_gossip(late.wire, rival.wire)
     pipeline.make_pending(late)
-    pipeline.make_pending(pipeline.payment(1, nonce=500))
+    pipeline.make_pending(pipeline.chain.variant(rival.wire))
     await pipeline.finish_verifying()
     assert charges == [size_weight(len(late.wire)), size_weight(len(rival.wire))]
     pipeline.penalize.assert_not_called()
@@ -394,17 +382,16 @@ async def test_the_rejected_transactions_of_a_request_neither_use_nor_extend_the
     assert [result.code for result in results[4:]] == [None] * 3 + [mempool.SENDER_QUOTA.code] * 2
 
 
-async def test_keys_are_not_validated_if_the_nonce_was_taken_while_they_were_queued(
+async def test_keys_are_not_validated_if_the_id_became_known_while_they_were_queued(
     pipeline: Pipeline,
 ) -> None:
-    rotation = SetKeys(None, (key_weight("joint"),), 1, 1)
-    queued = pipeline.chain.transaction("alice", rotation, nonce=500)
-    payment = pipeline.payment(nonce=500)
+    queued = pipeline.chain.transaction("alice", SetKeys(None, (key_weight("joint"),), 1, 1))
+    wires = [queued.wire, pipeline.chain.variant(queued.wire).wire]
     with patch.object(accounts, "validate_public_key") as validate_public_key:
-        results = await pipeline.admission.submit([queued.wire, payment.wire])
-    assert [result.code for result in results] == ["nonce_reserved", None]
-    assert pipeline.core.mempool.weight == payment.weight
-    validate_public_key.assert_not_called()
+        results = await pipeline.admission.submit(wires)
+    assert [result.status for result in results] == ["accepted", "known"]
+    assert pipeline.core.mempool.weight == queued.weight
+    validate_public_key.assert_called_once()
 
 
 async def test_gossiped_keys_overtake_as_many_keys_of_a_client(pipeline: Pipeline) -> None:

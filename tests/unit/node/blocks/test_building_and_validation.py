@@ -151,9 +151,7 @@ def test_a_child_does_not_repeat_its_ancestors_transactions(harness: Harness) ->
     assert list(child.transactions) == second
 
 
-def test_transactions_with_a_used_nonce_or_an_invalid_expiry_are_left_out(harness: Harness) -> None:
-    (replayed,) = harness.add_pending(1, nonce=77)
-    harness.core.used_nonces.add_block(TimeMs(GENESIS_TIME_MS), [replayed])
+def test_transactions_with_an_invalid_expiry_are_left_out(harness: Harness) -> None:
     harness.add_pending(1, until_ms=NOW - 1)
     harness.add_pending(1, until_ms=NOW + 600_001)
     (good,) = harness.add_pending(1)

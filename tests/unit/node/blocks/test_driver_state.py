@@ -123,13 +123,13 @@ def test_final_blocks_are_executed_in_order_and_only_the_certified_one_has_a_cer
     assert times.finalized_ms == host.core.now_ms()
 
 
-def test_an_executed_block_moves_its_nonces_from_the_pools_to_the_used_nonces() -> None:
+def test_an_executed_block_moves_its_ids_from_the_pools_to_the_used_ids() -> None:
     """Without this step, a transaction could be replayed as soon as its block left the pool."""
     host = Host()
     (transaction,) = host.chain.decoded([host.chain.anchor()])
     host.core.mempool.add(transaction, "gov-1", host.core.now_ms())
     latencies_s = host.execute_block(transaction.wire)
-    assert transaction.nonce_key in host.core.used_nonces
+    assert transaction.id in host.core.used_ids
     assert len(host.core.mempool) == 0
     assert list(host.pool) == []
     assert len(latencies_s) == 1

@@ -1,4 +1,4 @@
-"""A nonce stays reserved until its transaction expires, in executed blocks or not (rule V6)."""
+"""A block cannot repeat a transaction of an ancestor, whether executed or not (rule V6)."""
 
 from __future__ import annotations
 
@@ -39,8 +39,8 @@ class Validator:
         """Act as the fetcher, and deliver the transactions of the block being validated."""
         return {transaction.wire_hash: transaction for transaction in self._body}
 
-    def payment(self, amount: int, sender: str = "alice") -> DecodedTransaction:
-        return self.chain.transaction(sender, pay("carol", amount), nonce=NONCE)
+    def payment(self, amount: int) -> DecodedTransaction:
+        return self.chain.transaction("alice", pay("carol", amount), nonce=NONCE)
 
     async def validate(self, parent: Header, *body: DecodedTransaction) -> tuple[Verdict, Header]:
         """Validate a child of ``parent`` with these transactions; return the verdict and header."""
@@ -74,45 +74,44 @@ class Validator:
 
 
 @pytest.mark.parametrize("empty_blocks", [0, 1, 3])
-@pytest.mark.parametrize("amount", [1, 2], ids=["same transaction", "same nonce"])
-async def test_a_block_that_reuses_the_nonce_of_an_unexecuted_ancestor_is_invalid(
-    empty_blocks: int, amount: int
-) -> None:
-    validator = Validator()
-    tip = await validator.tip_above(validator.payment(1), empty_blocks)
-    verdict, _ = await validator.validate(tip, validator.payment(amount))
-    assert verdict is Verdict.INVALID
-    await validator.extend(tip, validator.payment(amount, sender="bob"))
-
-
-async def test_a_block_that_reuses_the_nonce_of_an_executed_block_is_invalid() -> None:
-    validator = Validator()
-    validator.core.used_nonces.add_block(TimeMs(GENESIS_TIME_MS), [validator.payment(1)])
-    verdict, _ = await validator.validate(validator.chain.base, validator.payment(1))
-    assert verdict is Verdict.INVALID
-
-
-async def test_a_block_that_uses_a_nonce_twice_is_invalid() -> None:
-    validator = Validator()
-    body = [validator.payment(1), validator.payment(2)]
-    verdict, _ = await validator.validate(validator.chain.base, *body)
-    assert verdict is Verdict.INVALID
-
-
-async def test_a_block_may_use_the_nonce_of_a_block_on_another_branch() -> None:
-    validator = Validator()
-    await validator.extend(validator.chain.base, validator.payment(1))
-    await validator.extend(validator.chain.base, validator.payment(2))
-
-
-@pytest.mark.parametrize("empty_blocks", [0, 1, 3])
-async def test_a_leader_leaves_out_a_transaction_whose_nonce_an_unexecuted_ancestor_used(
+async def test_a_block_that_repeats_a_transaction_of_an_unexecuted_ancestor_is_invalid(
     empty_blocks: int,
 ) -> None:
     validator = Validator()
     tip = await validator.tip_above(validator.payment(1), empty_blocks)
-    fresh = validator.payment(2, sender="bob")
-    for transaction in (validator.payment(2), fresh):
+    verdict, _ = await validator.validate(tip, validator.chain.variant(validator.payment(1).wire))
+    assert verdict is Verdict.INVALID
+    await validator.extend(tip, validator.payment(2))
+
+
+async def test_a_block_that_repeats_a_transaction_of_an_executed_block_is_invalid() -> None:
+    validator = Validator()
+    validator.core.used_ids.add_block(TimeMs(GENESIS_TIME_MS), [validator.payment(1)])
+    verdict, _ = await validator.validate(validator.chain.base, validator.payment(1))
+    assert verdict is Verdict.INVALID
+
+
+async def test_a_block_that_has_a_transaction_twice_is_invalid() -> None:
+    validator = Validator()
+    body = [validator.payment(1), validator.payment(1)]
+    verdict, _ = await validator.validate(validator.chain.base, *body)
+    assert verdict is Verdict.INVALID
+
+
+async def test_a_block_may_repeat_a_transaction_of_a_block_on_another_branch() -> None:
+    validator = Validator()
+    await validator.extend(validator.chain.base, validator.payment(1))
+    await validator.extend(validator.chain.base, validator.payment(1), validator.payment(2))
+
+
+@pytest.mark.parametrize("empty_blocks", [0, 1, 3])
+async def test_a_leader_leaves_out_a_transaction_whose_id_is_in_an_unexecuted_ancestor(
+    empty_blocks: int,
+) -> None:
+    validator = Validator()
+    tip = await validator.tip_above(validator.payment(1), empty_blocks)
+    fresh = validator.payment(2)
+    for transaction in (validator.chain.variant(validator.payment(1).wire), fresh):
         validator.core.mempool.add(transaction, "bank", TimeMs(GENESIS_TIME_MS))
     built = validator.builder.build(RequestProposal(View(9), tip, None, 0, True))
     assert built.payload == fresh.wire_hash

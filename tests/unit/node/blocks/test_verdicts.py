@@ -104,13 +104,13 @@ async def test_a_fetched_block_with_an_invalid_body_is_removed_from_the_pool() -
     assert voter.pool.get(request.block_hash) is None
 
 
-async def test_a_valid_block_does_not_become_invalid_through_its_own_nonces() -> None:
+async def test_a_valid_block_does_not_become_invalid_through_its_own_transactions() -> None:
     voter = Voter()
     payment = voter.payment()
     voter.fetch.return_value = {payment.wire_hash: payment}
     request = voter.request(payment)
     assert await voter.validate(request) is Verdict.VALID
-    voter.core.used_nonces.add_block(voter.now_ms, [payment])
+    voter.core.used_ids.add_block(voter.now_ms, [payment])
     assert await voter.validate(request) is Verdict.VALID
 
 

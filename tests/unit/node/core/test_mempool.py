@@ -113,7 +113,7 @@ def test_a_transaction_does_not_overtake_an_earlier_one_of_its_sender() -> None:
 def test_selection_obeys_the_network_limits_and_skips_excluded_transactions() -> None:
     transactions = [payment() for _ in range(5)]
     pool = mempool_with(*transactions)
-    excluded = {transactions[0].wire_hash, transactions[2].wire_hash}
+    excluded = {transactions[0].id, transactions[2].id}
     assert pool.select(DEFAULT_PARAMETERS, 10**6, [excluded], NOW) == [
         transactions[1],
         transactions[3],
@@ -131,12 +131,10 @@ def test_a_pending_transaction_outside_the_given_blocks_is_detected() -> None:
     assert not pool.has_pending_outside([], NOW)
     for transaction in transactions:
         pool.add(transaction, "bank", NOW)
-    assert pool.has_pending_outside([{transactions[0].wire_hash}], NOW)
-    assert not pool.has_pending_outside(
-        [{transactions[0].wire_hash}, {transactions[1].wire_hash}], NOW
-    )
+    assert pool.has_pending_outside([{transactions[0].id}], NOW)
+    assert not pool.has_pending_outside([{transactions[0].id}, {transactions[1].id}], NOW)
     foreign = payment()
-    assert pool.has_pending_outside([{transactions[0].wire_hash, foreign.wire_hash}], NOW)
+    assert pool.has_pending_outside([{transactions[0].id, foreign.id}], NOW)
 
 
 def test_finalized_transactions_are_removed_and_their_latency_is_returned() -> None:
@@ -159,14 +157,14 @@ def test_arrival_times_of_finalized_transactions_are_kept_for_two_generations(
     assert [pool.received_ms(one.id) for one in transactions] == [None, None, NOW, NOW, NOW]
 
 
-def test_a_pending_transaction_with_a_finalized_nonce_is_dropped_with_a_reason() -> None:
-    loser, winner = payment(nonce=9), payment(nonce=9, payments=2)
-    pool = mempool_with(loser)
-    pool.remove_finalized([winner], NOW)
-    outcome = pool.drop_reason(loser.id)
-    assert len(pool) == 0
-    assert outcome is not None
-    assert (outcome.stage, outcome.code) == ("rejected", "nonce_used")
+def test_a_final_transaction_removes_its_variant_but_no_other_with_its_nonce() -> None:
+    final, other = payment(nonce=9), payment(nonce=9, payments=2)
+    variant = CHAIN.variant(final.wire)
+    pool = mempool_with(variant, other)
+    pool.remove_finalized([final], NOW)
+    assert [entry.transaction for entry in pool.oldest(2)] == [other]
+    assert pool.weight == other.weight
+    assert pool.drop_reason(variant.id) is None
 
 
 def test_an_expired_transaction_is_dropped_with_a_reason() -> None:
@@ -188,19 +186,10 @@ def test_a_transaction_past_its_expiry_is_not_selected_but_calls_for_a_later_blo
     assert select(pool, time_ms=later) == []
     assert pool.has_pending_outside([], NOW)
     assert pool.has_pending_outside([], NOW, later)
-    assert not pool.has_pending_outside([{ended.wire_hash}], NOW, later)
+    assert not pool.has_pending_outside([{ended.id}], NOW, later)
     assert not pool.has_pending_outside([], later)
     pool.add(lasting, "bank", NOW)
-    assert not pool.has_pending_outside([{lasting.wire_hash}], later)
-
-
-def test_a_transaction_that_outlives_the_conflicting_nonce_is_not_reported_as_rejected() -> None:
-    """A client that is told "rejected" signs again, and then both payments could become final."""
-    lasting = payment(nonce=9, valid_ms=120_000)
-    pool = mempool_with(lasting)
-    pool.remove_finalized([payment(nonce=9)], NOW)
-    assert len(pool) == 0
-    assert pool.drop_reason(lasting.id) is None
+    assert not pool.has_pending_outside([{lasting.id}], later)
 
 
 def test_the_oldest_drop_reasons_are_evicted_first(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -170,7 +170,7 @@ def omit_boundary_block(chain: Chain) -> None:
     ("break_rule", "reason"),
     [
         (lambda chain: chain.add(chain.next_block(), state_root=ZERO_DIGEST), "certified roots"),
-        (include_transaction_twice, "nonce"),
+        (include_transaction_twice, "already in an ancestor"),
         (lambda chain: chain.add_boundary(chain.genesis.validators[1:]), "next validator set"),
         (omit_boundary_block, "next validator set"),
     ],

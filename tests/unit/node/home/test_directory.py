@@ -1,4 +1,4 @@
-"""A home directory must have matching keys, and its database restores the used nonces."""
+"""A home directory must have matching keys, and its database restores the used ids."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from ledger.block_rules import NONCE_PERIOD_MS
+from ledger.block_rules import EXPIRY_PERIOD_MS
 from ledger.crypto import SigningKey, sha256, verify
 from ledger.genesis import genesis_json
 from ledger.instruments.anchors import AnchorRecord
@@ -90,19 +90,19 @@ def test_a_rejoining_node_does_not_need_the_consensus_keys_of_old_epochs(tmp_pat
         open_home(other)
 
 
-@pytest.mark.parametrize("later_ms", [0, 1, NONCE_PERIOD_MS - 1, NONCE_PERIOD_MS])
-def test_a_restart_restores_a_nonce_for_exactly_as_long_as_the_ledger_reserves_it(
+@pytest.mark.parametrize("later_ms", [0, 1, EXPIRY_PERIOD_MS - 1, EXPIRY_PERIOD_MS])
+def test_a_restart_restores_an_id_for_exactly_as_long_as_a_running_node_keeps_it(
     later_ms: int,
 ) -> None:
     """Otherwise this node would disagree with the others about the validity of a block."""
     chain = Chain()
-    time_ms = (chain.next_time_ms // NONCE_PERIOD_MS + 1) * NONCE_PERIOD_MS
+    time_ms = (chain.next_time_ms // EXPIRY_PERIOD_MS + 1) * EXPIRY_PERIOD_MS
     until_ms = time_ms + VALIDITY_WINDOW_MS_MAX
     sent = chain.transaction("alice", AnchorRecord(None, "A", chain.chain_id), until_ms=until_ms)
     chain.execute(sent, time_ms=time_ms)
     chain.execute(time_ms=until_ms + later_ms)
-    assert (sent.nonce_key in Database(chain.store, chain.chain_id).used_nonces) == (
-        later_ms < NONCE_PERIOD_MS
+    assert (sent.id in Database(chain.store, chain.chain_id).used_ids) == (
+        later_ms < EXPIRY_PERIOD_MS
     )
 
 

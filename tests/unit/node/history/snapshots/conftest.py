@@ -45,7 +45,7 @@ from tests.support.operations import (
 )
 
 BLOCK_INTERVAL_MS: Final = 20_000
-"""With this interval, 33 blocks cover the nonce window and 45 cover the shortest retention."""
+"""With this interval, 33 blocks cover the replay window and 45 cover the shortest retention."""
 OLD_KEY: Final = "old-invoice"
 """The idempotency key of a transaction in the first block, and the reference of its anchor."""
 OLD_OPERATIONS: Final = (AnchorRecord(None, OLD_KEY, DOCUMENT), pay("bob", 1))

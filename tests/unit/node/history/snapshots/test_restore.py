@@ -86,15 +86,13 @@ def test_pruned_and_restored_nodes_export_the_same_snapshot_as_an_archive(
     assert export(restored) == export(pruned) == parts
 
 
-def test_a_restored_node_knows_every_nonce_that_is_in_use(
-    archive: Chain, restored: Database
-) -> None:
+def test_a_restored_node_knows_every_id_that_is_in_use(archive: Chain, restored: Database) -> None:
     reloaded = Database(archive.store, archive.chain_id)
     wires = [wire for step in archive.steps for wire in step.block.transactions]
-    nonce_keys = [transaction.nonce_key for transaction in archive.decoded(wires)]
-    in_use = [key for key in nonce_keys if key in reloaded.used_nonces]
+    ids = [transaction.id for transaction in archive.decoded(wires)]
+    in_use = [key for key in ids if key in reloaded.used_ids]
     assert in_use
-    assert [key for key in nonce_keys if key in restored.used_nonces] == in_use
+    assert [key for key in ids if key in restored.used_ids] == in_use
 
 
 def test_an_idempotency_key_outlives_its_block(
@@ -284,10 +282,10 @@ def test_a_snapshot_with_other_idempotency_keys_is_rejected(
         restore(archive.genesis, b"".join([*parts[:-1], frame(encode(change(entries)))]))
 
 
-def test_a_snapshot_without_the_whole_nonce_window_is_rejected(
+def test_a_snapshot_without_the_whole_replay_window_is_rejected(
     archive: Chain, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A validator that lacked those nonces would vote for a block that replays a payment."""
+    """A validator that lacked those ids would vote for a block that replays a payment."""
     with monkeypatch.context() as patched:
         patched.setattr(ChainStore, "first_required_height", lambda *_: Height(96))
         data = b"".join(export(archive.records))
