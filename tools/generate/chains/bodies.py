@@ -139,6 +139,12 @@ def _idempotency_keys(script: LinkedScript) -> None:
     script.offer("two attempts with one idempotency key", "ok", script.child(attempt(), attempt()))
     script.extend("an idempotency key is used", script.child(attempt()))
     script.offer("a duplicate and a conflict", "ok", script.child(attempt(), attempt("INV/4")))
+    duplicate, conflict = attempt(), attempt("INV/4")
+    codes = "idempotency_duplicate", "idempotency_conflict"
+    script.extend("a duplicate and a conflict fail", script.child(duplicate, conflict), *codes)
+    script.section = "5.2"
+    for name, wire in (("duplicate", duplicate), ("conflict", conflict)):
+        script.offer(f"a failed {name} a second time", "transaction_repeated", script.child(wire))
 
 
 def _new_parameters(script: LinkedScript) -> None:
