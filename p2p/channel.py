@@ -260,6 +260,11 @@ class Channel(asyncio.Protocol):
         address = self._transport.get_extra_info("peername")
         return str(address[0]) if address else ""
 
+    @property
+    def is_congested(self) -> bool:
+        """Whether written data is waiting for the socket to accept it."""
+        return self._transport.get_write_buffer_size() > 0
+
     def send(self, frame: bytes, priority: Priority) -> bool:
         """Queue a frame and return whether it was accepted.
 

@@ -253,6 +253,14 @@ class Network:
         peers = sorted(self._connected_peers(), key=lambda peer: not peer.config.is_validator)
         return [peer.peer_id for peer in peers]
 
+    def congested(self) -> list[PeerId]:
+        """Return the ids of the connected peers whose links have not yet taken all earlier data."""
+        return [
+            peer.peer_id
+            for peer in self._peers.values()
+            if peer.channel is not None and peer.channel.is_congested
+        ]
+
     def charge(self, peer_id: PeerId, cpu_s: float) -> None:
         """Charge CPU time to a peer's budget. ``Handler.on_message`` is charged automatically."""
         peer = self._peers.get(peer_id)

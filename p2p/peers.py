@@ -82,6 +82,10 @@ class PeerChannel(Protocol):
     is_inbound: bool
     connection: Connection
 
+    @property
+    def is_congested(self) -> bool:
+        """Whether written data is waiting for the socket to accept it."""
+
     def send(self, frame: bytes, priority: Priority) -> bool:
         """Queue a frame and return whether it was accepted."""
 

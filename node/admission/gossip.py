@@ -5,29 +5,35 @@ from a validator is not relayed, because the first validator that received it ha
 all of its peers. A transaction therefore normally crosses each link only once.
 
 Gossip can be lost while a connection is down. The oldest pending transactions are therefore sent
-again periodically, and to each peer that connects.
+again periodically, and to each peer that connects. This is the only way into a block for the lost
+transactions of a node that cannot propose: an observer, or a validator that is in quarantine or has
+lost its turns.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from consensus.ports import PeerId
 from ledger.values import TimeMs
-from node.core.mempool import Mempool
+from node.core.mempool import Entry, Mempool
 from node.core.shared import Core
 from p2p.network import Network
 
 RESEND_AFTER_MS: Final = 1_000
 """Age at which a pending transaction is sent again."""
 RESEND_TRANSACTIONS: Final = 20
-"""Maximum number of transactions in one resend. A few are enough to make the next leader propose a
+"""Number of such transactions in one resend. A few are enough to make the next leader propose a
 block, so consensus does not go idle while transactions are pending."""
-RECONNECT_TRANSACTIONS: Final = 1_000
-"""Number of pending transactions that are sent to a newly connected peer."""
-RECONNECT_BYTES: Final = 256 * 1024
-"""Limit on the total size of those transactions, because a peer could reconnect repeatedly."""
+BACKLOG_AFTER_MS: Final = 5_000
+"""Age at which a pending transaction belongs to the *backlog*, which the leaders probably lack. It
+is well above the time that a transaction needs under full load or after a failed view."""
+BACKLOG_TRANSACTIONS: Final = 1_000
+"""Number of transactions in one resend of the backlog, and for a newly connected peer."""
+RESEND_BYTES: Final = 256 * 1024
+"""Limit on the total size of any resend. It bounds the delay for the messages that follow, and the
+cost of a peer that reconnects repeatedly."""
 
 
 class Gossip:
@@ -39,13 +45,14 @@ class Gossip:
         """Create the gossip component.
 
         Args:
-            core: The shared state, for the mempool.
+            core: The shared state, for the mempool and the height.
             network: Batches and sends the transactions.
             is_validator: Returns whether a peer is in the current validator set.
         """
         self._core = core
         self._network = network
         self._is_validator = is_validator
+        self._last_resend_height = core.progress.height
 
     def publish(self, wires: Sequence[bytes], source: PeerId | None) -> None:
         """Relay admitted transactions. ``source`` is the sending peer, or None for a client."""
@@ -56,35 +63,56 @@ class Gossip:
                 self._network.gossip(wires, exclude=(source,))
 
     def resend_overdue(self, now_ms: TimeMs) -> None:
-        """Send the oldest overdue transactions to all peers again."""
-        wires = overdue_transactions(self._core.mempool, now_ms)
+        """Send the oldest overdue transactions again, to every peer whose link has room."""
+        mempool = self._core.mempool
+        height = self._core.progress.height
+        wires = overdue_transactions(mempool, now_ms)
+        # While no block becomes final, the leaders could not use a backlog. Sending it would only
+        # delay the votes and blocks that the network needs in order to resume.
+        if height > self._last_resend_height:
+            backlog = overdue_transactions(mempool, now_ms, BACKLOG_TRANSACTIONS, BACKLOG_AFTER_MS)
+            wires = max(wires, backlog, key=len)
+        self._last_resend_height = height
         if wires:
-            self._network.gossip(wires)
+            # On a congested link, the first copy may still be waiting, and a repeat would take the
+            # place of a new transaction.
+            self._network.gossip(wires, exclude=self._network.congested())
 
     def on_connected(self, peer: PeerId) -> None:
         """Send the oldest pending transactions to a newly connected peer."""
-        wires = []
-        total_bytes = 0
-        for entry in self._core.mempool.oldest(RECONNECT_TRANSACTIONS):
-            total_bytes += len(entry.transaction.wire)
-            if total_bytes > RECONNECT_BYTES:
-                break
-            wires.append(entry.transaction.wire)
+        wires = _wires_to_resend(self._core.mempool.oldest(BACKLOG_TRANSACTIONS))
         if wires:
             # Gossip has no recipient argument, so every other peer is excluded instead.
             others = [other for other in self._network.connected() if other != peer]
             self._network.gossip(wires, exclude=others)
 
 
-def overdue_transactions(mempool: Mempool, now_ms: TimeMs) -> list[bytes]:
-    """Return the encoded transactions that should be sent again.
+def overdue_transactions(
+    mempool: Mempool,
+    now_ms: TimeMs,
+    count: int = RESEND_TRANSACTIONS,
+    after_ms: int = RESEND_AFTER_MS,
+) -> list[bytes]:
+    """Return up to ``count`` encoded transactions that should be sent again, oldest first.
 
-    A transaction is overdue when it has been pending for ``RESEND_AFTER_MS``. It also counts as
-    overdue if its arrival time is later than ``now_ms``. In that case the clock has been set back,
-    and could take hours to reach the arrival time again.
+    A transaction is overdue when it has been pending for ``after_ms``. It also counts as overdue if
+    its arrival time is later than ``now_ms``. In that case the clock has been set back, and could
+    take hours to reach the arrival time again.
     """
-    return [
-        entry.transaction.wire
-        for entry in mempool.oldest(RESEND_TRANSACTIONS)
-        if now_ms < entry.received_ms or now_ms >= entry.received_ms + RESEND_AFTER_MS
-    ]
+    return _wires_to_resend(
+        entry
+        for entry in mempool.oldest(count)
+        if now_ms < entry.received_ms or now_ms >= entry.received_ms + after_ms
+    )
+
+
+def _wires_to_resend(entries: Iterable[Entry]) -> list[bytes]:
+    """Return the encodings of as many of the transactions as fit into ``RESEND_BYTES``."""
+    wires = []
+    total_bytes = 0
+    for entry in entries:
+        total_bytes += len(entry.transaction.wire)
+        if total_bytes > RESEND_BYTES:
+            break
+        wires.append(entry.transaction.wire)
+    return wires

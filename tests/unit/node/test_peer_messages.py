@@ -13,9 +13,9 @@ from consensus.messages import Proposal
 from consensus.ports import PeerConnected, PeerDisconnected, PeerId, Received
 from ledger.block import transactions_root
 from ledger.validators import NULL_VALUE, Vote, VoteKind
-from ledger.values import Digest, Epoch, Signature, TimeMs, View
+from ledger.values import Digest, Epoch, Height, Signature, TimeMs, View
 from node import node as node_module
-from node.admission.gossip import RESEND_AFTER_MS, RESEND_TRANSACTIONS
+from node.admission.gossip import BACKLOG_AFTER_MS, RESEND_AFTER_MS, RESEND_TRANSACTIONS
 from node.blocks.driver import PEER_BACKLOG_MAX
 from node.home.config import NodeConfig, P2pConfig, PeerEntry
 from node.node import Node
@@ -43,6 +43,7 @@ def network(monkeypatch: pytest.MonkeyPatch) -> Any:
     network_class = create_autospec(Network)
     monkeypatch.setattr(node_module, "Network", network_class)
     network_class.return_value.connected.return_value = [VALIDATOR, OBSERVER]
+    network_class.return_value.congested.return_value = [OBSERVER]
     return network_class.return_value
 
 
@@ -74,12 +75,24 @@ def test_transactions_from_a_validator_are_not_relayed(node: Node, network: Mock
 
 
 def test_the_oldest_overdue_transactions_are_sent_again(node: Node, network: Mock) -> None:
-    """A connection may have been down when they were first sent."""
+    """A connection may have been down when they were first sent. A congested peer is left out."""
     old = add_pending(node, RESEND_TRANSACTIONS + 5)
     node.gossip.resend_overdue(TimeMs(GENESIS_TIME_MS + RESEND_AFTER_MS - 1))
     network.gossip.assert_not_called()
     node.gossip.resend_overdue(TimeMs(GENESIS_TIME_MS + RESEND_AFTER_MS))
-    network.gossip.assert_called_once_with(old[:RESEND_TRANSACTIONS])
+    network.gossip.assert_called_once_with(old[:RESEND_TRANSACTIONS], exclude=[OBSERVER])
+
+
+def test_the_backlog_is_sent_again_only_after_a_new_block(node: Node, network: Mock) -> None:
+    def resent(age_ms: int, new_blocks: int) -> list[bytes]:
+        node.progress.height = Height(node.progress.height + new_blocks)
+        node.gossip.resend_overdue(TimeMs(GENESIS_TIME_MS + age_ms))
+        return list(network.gossip.call_args.args[0])
+
+    old = add_pending(node, RESEND_TRANSACTIONS + 5)
+    assert resent(BACKLOG_AFTER_MS - 1, new_blocks=1) == old[:RESEND_TRANSACTIONS]
+    assert resent(BACKLOG_AFTER_MS, new_blocks=0) == old[:RESEND_TRANSACTIONS]
+    assert resent(BACKLOG_AFTER_MS, new_blocks=1) == old
 
 
 def test_transactions_are_sent_again_after_the_clock_was_set_back(
@@ -88,7 +101,7 @@ def test_transactions_are_sent_again_after_the_clock_was_set_back(
     """Otherwise the node would withhold the transaction until its clock has caught up."""
     only = add_pending(node, 1)
     node.gossip.resend_overdue(TimeMs(GENESIS_TIME_MS - 3_600_000))
-    network.gossip.assert_called_once_with(only)
+    network.gossip.assert_called_once_with(only, exclude=[OBSERVER])
 
 
 def test_a_new_peer_is_sent_pending_transactions_and_evidence(node: Node, network: Mock) -> None:
@@ -160,13 +173,15 @@ def test_a_peer_is_paused_while_its_messages_wait_and_is_charged_for_them(
     assert [item.args[0] for item in network.charge.mock_calls] == [OBSERVER] * PEER_BACKLOG_MAX
 
 
-def test_the_gossip_for_a_new_peer_is_limited_in_bytes(
+def test_every_resend_is_limited_in_bytes(
     node: Node, network: Mock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     wires = add_pending(node, 5)
-    monkeypatch.setattr("node.admission.gossip.RECONNECT_BYTES", sum(map(len, wires[:2])))
+    monkeypatch.setattr("node.admission.gossip.RESEND_BYTES", sum(map(len, wires[:2])))
     node.on_connected(OBSERVER)
     network.gossip.assert_called_once_with(wires[:2], exclude=[VALIDATOR])
+    node.gossip.resend_overdue(TimeMs(GENESIS_TIME_MS + RESEND_AFTER_MS))
+    network.gossip.assert_called_with(wires[:2], exclude=[OBSERVER])
 
 
 def test_only_members_of_the_validator_set_are_listed_as_validators(

@@ -299,6 +299,18 @@ async def test_consensus_messages_overtake_gossip_queued_for_a_slow_peer(lab: La
                 pass
 
 
+async def test_a_link_is_congested_until_the_peer_has_read_the_waiting_data(lab: Lab) -> None:
+    lab.set_limits(queue_limits=SMALL_QUEUES)
+    node, _ = await lab.start_pair()
+    _, slow = await attach_stalled_peer(lab, node)
+    assert node.network.congested() == [slow.id]
+    slow.transport.resume_reading()
+    async with asyncio.timeout(DEADLINE_S):
+        while node.network.congested():
+            await slow.receive_next()
+    assert slow.id in node.network.connected()
+
+
 @pytest.mark.parametrize("votes", [0, 1001])
 async def test_a_peer_that_stops_reading_is_disconnected(lab: Lab, votes: int) -> None:
     """This happens after a timeout, or as soon as its consensus queue overflows."""
