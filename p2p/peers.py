@@ -262,7 +262,9 @@ class Peer:
             async with asyncio.timeout(timeout_s):
                 response = await future
         except TimeoutError as error:
-            raise RequestError(f"no response within {timeout_s:g} s") from error
+            reason = f"no response to {type(message).__name__} within {timeout_s:g} s"
+            log.warning("request_timed_out", extra={"peer": self.name, "reason": reason})
+            raise RequestError(reason) from error
         finally:
             self._pending_requests.pop(request_id, None)
         if response is None:

@@ -67,7 +67,7 @@ class QueueLimit(NamedTuple):
 QUEUE_LIMITS: Final = {
     # This holds ten seconds of traffic at 20 messages per block and 20 blocks per second.
     Priority.CONSENSUS: QueueLimit(frames_max=4096, bytes_max=16 * 1024 * 1024),
-    # This holds about eight of the largest responses, which a 100 Mbit/s link can send before the
+    # This holds about eight of the largest responses, which a 4 Mbit/s link can send before the
     # requests time out.
     Priority.FETCH: QueueLimit(frames_max=256, bytes_max=8 * 1024 * 1024),
     # This holds 50,000 transfers, which is more than the mempool holds.
@@ -118,8 +118,9 @@ class Limits:
     """Number of heartbeat intervals without a received byte after which a peer is disconnected.
     Counting heartbeats instead of elapsed time keeps a node that was suspended from disconnecting
     all its peers when it resumes."""
-    write_stall_s: float = 10.0
-    """Time for which a peer may leave its socket unread before it is disconnected."""
+    write_stall_s: float = 30.0
+    """Time for which the write buffer may stay full before the peer is disconnected. The buffer
+    takes whole frames, and the largest needs 14 s at a third of 2 Mbit/s."""
     messages_per_s: float = 1000.0
     """Sustained message rate allowed per peer. It is well above what consensus and gossip need at
     20 blocks per second. Excess messages are delayed, not dropped."""

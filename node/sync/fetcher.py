@@ -23,7 +23,6 @@ from node.admission.pipeline import Admission
 from node.blocks.pool import PoolBlock
 from node.core.shared import Charging, Spawn
 from node.sync.fetches import (
-    REQUEST_TIMEOUT_MS,
     BlockFetch,
     ChainFetch,
     Fetch,
@@ -38,8 +37,6 @@ from p2p.messages import Request, Response
 GOSSIP_GRACE_S: Final = 0.03
 """Time to wait for gossip before fetching a proposal's transactions. A proposal can overtake the
 gossip, and an immediate request would transfer the transactions twice."""
-
-REQUEST_TIMEOUT_S: Final = REQUEST_TIMEOUT_MS / 1000
 
 
 @dataclass(slots=True, eq=False)
@@ -183,8 +180,9 @@ class Fetcher:
     async def _exchange(self, fetch: Fetch, request: PeerRequest) -> None:
         """Send one request and pass the outcome to its fetch."""
         peer = request.peer
+        timeout_s = fetch.request_timeout_ms / 1000
         try:
-            response = await self._send_request(peer, request.message, REQUEST_TIMEOUT_S)
+            response = await self._send_request(peer, request.message, timeout_s)
         except RequestError:
             response = None
         with self._charging(peer):

@@ -39,8 +39,10 @@ from node.core.shared import Core
 from p2p import messages
 from p2p.messages import BLOCK_WIRE_BYTES_MAX, CHAIN_BLOCKS_MAX, Request, Response
 
-REQUEST_TIMEOUT_MS: Final = 2_000
-"""Timeout of one request. The largest response arrives in this time at 5 Mbit/s."""
+REQUEST_TIMEOUT_MS: Final = 20_000
+"""Timeout of a request for blocks. A late response is discarded, so this timeout decides the
+slowest link on which a node can catch up. Three peers that send the largest block at the same time
+need 14 s at 2 Mbit/s."""
 STAGGER_MS: Final = 150
 """Time without a response after which the next peer is asked as well."""
 PASSES_MAX: Final = 5
@@ -51,6 +53,9 @@ PASS_PAUSE_MS: Final = 200
 TRANSACTIONS_STAGGER_MS: Final = 25
 """Replaces ``STAGGER_MS`` for a proposal's transactions. With a longer wait, a leader that
 withholds a transaction from its successor makes the successor's turn count as slow (ADR 0035)."""
+TRANSACTIONS_REQUEST_TIMEOUT_MS: Final = 2_000
+"""Replaces ``REQUEST_TIMEOUT_MS`` for a proposal's transactions. If they are late, the node fetches
+the whole block once it is certified."""
 TRANSACTIONS_TIMEOUT_MS: Final = 2_500
 """Time limit for fetching a proposal's transactions, however many peers fail to respond. The limit
 is short because the node does not start to fetch the whole block while this fetch is running, even
@@ -60,15 +65,18 @@ SEGMENT_PAGES_MAX: Final = 32
 """Maximum number of pages in a segment. If none has a certificate, they are all discarded. These
 pages use little memory: in a run of blocks without a finalization, only the first few blocks may
 contain transactions (header validity rule V4 in section 8 of ``docs/protocol.md``)."""
-SEGMENT_TIMEOUT_MS: Final = 10_000
-"""Time limit for all pages of one segment."""
+SEGMENT_TIMEOUT_MS: Final = 60_000
+"""Time after which no further page of a segment is requested. A segment can hold eight of the
+largest blocks, which need 38 s at 2 Mbit/s."""
 REJOIN_INTERVAL_MS: Final = 2_000
-"""Interval at which a running chain fetch adds all connected peers to its pass again. A peer drops
-out of the pass when one request to it fails, so a slow peer could otherwise end up as the only
-source."""
+"""Interval at which a running block or chain fetch adds all connected peers to its pass again. A
+peer drops out of the pass when one request to it fails, so a slow peer could otherwise end up as
+the only source."""
 PREFERENCE_FACTOR: Final = 10
 """How strongly a chain fetch favours its *preferred* peers, which consensus named as likely to have
 the blocks. ``ChainFetch._rank`` has the formula."""
+PREFERENCE_HANDICAP_MS: Final = 2_000
+"""The waiting time with which a peer that is not preferred starts in a chain fetch."""
 BACKLOG_BLOCKS_MAX: Final = 64
 """Number of fetched but unexecuted blocks at which a chain fetch pauses."""
 BACKLOG_WEIGHT_MAX: Final = 6_000_000
@@ -143,7 +151,7 @@ class Fetch(ABC):
 
     1. Send every request that :meth:`next_request` returns, and call it again at :attr:`wake_ms`.
     2. Pass each response to :meth:`on_response`. Pass None instead if a request fails or gets no
-       response within :data:`REQUEST_TIMEOUT_MS`.
+       response within :attr:`request_timeout_ms`.
     3. Verify the transactions of any blocks that :meth:`on_response` returns, and report the result
        with :meth:`accept` or :meth:`reject`.
 
@@ -151,6 +159,7 @@ class Fetch(ABC):
     """
 
     stagger_ms: ClassVar[int] = STAGGER_MS
+    request_timeout_ms: ClassVar[int] = REQUEST_TIMEOUT_MS
 
     def __init__(
         self,
@@ -180,6 +189,8 @@ class Fetch(ABC):
         """The peers that have not been asked in this pass."""
         self._outstanding: set[PeerId] = set()
         """The peers whose response is awaited or being verified."""
+        self._rejoined_ms = now_ms
+        """The time from which ``REJOIN_INTERVAL_MS`` counts."""
 
     @abstractmethod
     def _make_request(self) -> Request:
@@ -272,8 +283,8 @@ class Fetch(ABC):
         self._add_connected_peers()
 
     def _add_connected_peers(self) -> None:
-        """Make every connected peer part of the pass, with the preferred peers first."""
-        connected = self._peers.connected()
+        """Add every connected peer that owes no response to the pass, the preferred peers first."""
+        connected = [peer for peer in self._peers.connected() if peer not in self._outstanding]
         ordered = dict.fromkeys((*self._preferred_peers, *connected))
         self._peers_to_ask = deque(peer for peer in ordered if peer in connected)
 
@@ -308,6 +319,7 @@ class TransactionFetch(Fetch):
     """Fetches the transactions of a proposal that gossip has not delivered."""
 
     stagger_ms = TRANSACTIONS_STAGGER_MS
+    request_timeout_ms = TRANSACTIONS_REQUEST_TIMEOUT_MS
 
     def __init__(
         self,
@@ -371,6 +383,15 @@ class BlockFetch(Fetch):
             self.is_done = True
             self._deliver((pooled,))
 
+    def next_request(self, now_ms: int) -> PeerRequest | None:
+        """Return a request that is due. The next pass does not wait for a silent peer's timeout."""
+        is_only_waiting = bool(self._outstanding) and not self._peers_to_ask
+        is_pass_due = self._passes_left > 0 and now_ms >= self._rejoined_ms + REJOIN_INTERVAL_MS
+        if is_only_waiting and is_pass_due:
+            self._rejoined_ms = now_ms
+            self._start_pass()
+        return super().next_request(now_ms)
+
     def _make_request(self) -> Request:
         return messages.GetBlock(request_id=0, block_hash=self._block_hash)
 
@@ -397,7 +418,7 @@ class ChainFetch(Fetch):
     a peer's claim suggests that they do, and the fetch has a single pass.
     """
 
-    stagger_ms = 60_000  # Longer than any segment takes, so only one peer is asked at a time.
+    stagger_ms = 60_000  # Longer than any request takes, so only one peer is asked at a time.
 
     def __init__(self, context: FetchContext, request: ports.FetchChain, now_ms: int) -> None:
         """Start at the first missing height.
@@ -419,8 +440,6 @@ class ChainFetch(Fetch):
         """The total time for which this fetch has waited for each peer."""
         self._asked_ms = now_ms
         """The time at which the latest request was sent."""
-        self._rejoined_ms = now_ms
-        """The time at which all connected peers were last added to the pass."""
         self._segment = _Segment(started_ms=now_ms)
         """The current segment. No certificate covers its blocks yet."""
         self._segment_end: tuple[Block, Certificate] | None = None
@@ -452,13 +471,13 @@ class ChainFetch(Fetch):
         """Return the key by which peers are ordered. The peer with the lowest key is asked next.
 
         The key is the total time spent waiting for the peer. A peer that is not preferred starts
-        with one request timeout, and its total is multiplied by ``PREFERENCE_FACTOR``. The
+        with ``PREFERENCE_HANDICAP_MS``, and its total is multiplied by ``PREFERENCE_FACTOR``. The
         preferred peers therefore come first unless they are much slower.
         """
         taken_ms = self._time_taken_ms[peer]
         if peer in self._preferred_peers:
             return taken_ms
-        return (taken_ms + REQUEST_TIMEOUT_MS) * PREFERENCE_FACTOR
+        return (taken_ms + PREFERENCE_HANDICAP_MS) * PREFERENCE_FACTOR
 
     def on_response(
         self, peer: PeerId, response: Response | None, now_ms: int
@@ -491,8 +510,9 @@ class ChainFetch(Fetch):
             self._validate_last_link(segment)
         if response.certificate is None:
             self._segment.page_count += 1
-            has_time_left = now_ms < self._segment.started_ms + SEGMENT_TIMEOUT_MS
-            if self._segment.page_count < SEGMENT_PAGES_MAX and has_time_left:
+            if now_ms >= self._segment.started_ms + SEGMENT_TIMEOUT_MS:
+                log.warning("segment_timed_out", extra={"peer": peer.hex(), "blocks": len(segment)})
+            elif self._segment.page_count < SEGMENT_PAGES_MAX:
                 self._segment.is_continued = True
                 self._peers_to_ask.appendleft(peer)  # The same peer sends the next page.
             return None

@@ -18,8 +18,10 @@ from p2p import messages
 from p2p.messages import BLOCK_WIRE_BYTES_MAX, Request, Response
 
 RESPONSE_BYTES_MAX: Final = BLOCK_WIRE_BYTES_MAX
-"""Limit on the total size of the blocks in one response. A chain response always includes its first
-block, regardless of this limit."""
+"""Limit on the size of a block in a response."""
+PAGE_BYTES_MAX: Final = 256 * 1024
+"""Limit on the total size of the blocks in a chain response, which always includes its first block.
+It is small because a slow link must deliver the whole response before the request times out."""
 
 
 class SyncServer:
@@ -86,7 +88,7 @@ class SyncServer:
             if block is None:
                 break
             data = encode(block)
-            if blocks and total_bytes + len(data) > RESPONSE_BYTES_MAX:
+            if blocks and total_bytes + len(data) > PAGE_BYTES_MAX:
                 break
             blocks.append(data)
             total_bytes += len(data)

@@ -45,7 +45,7 @@ TIMER_RESOLUTION_S: Final = 0.001
 """The event loop's timers can be this late on an idle node, so this much lag is ignored."""
 EXTENSION_S_MAX: Final = 0.03
 """Limit on the extension of a pause, so that an overloaded node still completes the export."""
-READ_BYTES_PER_S_MIN: Final = 256 * 1024
+READ_BYTES_PER_S_MIN: Final = 128 * 1024
 """Lowest average rate at which a client must read. An export locks out other clients and keeps the
 database from freeing disk space, so a client must not be able to prolong it at will."""
 READ_GRACE_S: Final = 60.0

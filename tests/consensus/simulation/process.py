@@ -29,7 +29,6 @@ from node.blocks.validation import has_valid_payload
 from node.node import HOUSEKEEPING_S
 from node.sync.fetcher import GOSSIP_GRACE_S
 from node.sync.fetches import (
-    REQUEST_TIMEOUT_MS,
     BlockFetch,
     ChainFetch,
     Fetch,
@@ -468,7 +467,7 @@ class Fetcher:
             message = replace(message, count=PAGE_BLOCKS)
         self._pending[self._last_request_id] = task, request.peer
         self._process.send((self._process.world.peer_indexes[request.peer],), message)
-        self._process.after(REQUEST_TIMEOUT_MS, self._on_timeout, self._last_request_id)
+        self._process.after(task.request_timeout_ms, self._on_timeout, self._last_request_id)
 
     def _on_timeout(self, request_id: int) -> None:
         if request_id in self._pending:
@@ -510,6 +509,7 @@ class FetchTask:
     def __init__(self, process: Process, fetch: Fetch, on_done: Callable[[], None]) -> None:
         self._process = process
         self._fetch = fetch
+        self.request_timeout_ms = fetch.request_timeout_ms
         self._on_done = on_done
         self._poll_count = 0
 

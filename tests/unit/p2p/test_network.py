@@ -134,11 +134,14 @@ async def test_pending_requests_are_limited_per_peer(lab: Lab) -> None:
         await first.network.request(second.id, CHAIN_REQUEST, 0.05)
 
 
-async def test_a_late_response_is_not_penalized(lab: Lab) -> None:
+async def test_a_late_response_is_logged_but_not_penalized(
+    lab: Lab, caplog: pytest.LogCaptureFixture
+) -> None:
     """The peer cannot know when its response will be read, or that another peer was faster."""
     first, second = await lab.start_pair()
     with pytest.raises(RequestError):
         await first.network.request(second.id, CHAIN_REQUEST, 0.01)
+    assert "request_timed_out" in caplog.messages
     second.network.send(first.id, ChainResponse(1, (), None, 0), priority=Priority.FETCH)
     second.network.gossip([b"later"])
     await until(lambda: bool(first.recorder.messages))

@@ -28,12 +28,14 @@ from ledger.transaction import wire_hash
 from ledger.values import ZERO_DIGEST, Epoch, Height, StrictDecoder, TimeMs, View, encode
 from node.admission.pipeline import Admission
 from node.blocks.pool import BlockPool, PoolBlock
+from node.http.routes import snapshot
 from node.sync import fetcher, fetches, server
 from node.sync.fetcher import Fetcher
-from node.sync.fetches import ChainFetch, FetchContext, TransactionFetch
+from node.sync.fetches import BlockFetch, ChainFetch, FetchContext, TransactionFetch
 from node.sync.server import SyncServer
 from p2p.errors import RequestError
 from p2p.messages import (
+    BLOCK_WIRE_BYTES_MAX,
     BlockResponse,
     ChainResponse,
     GetBlock,
@@ -43,12 +45,15 @@ from p2p.messages import (
     Response,
     Transactions,
 )
+from p2p.protocol import Limits
 from tests.support.chain import Chain
 from tests.support.genesis import make_network
 from tests.support.node import DEADLINE_S, InlineVerifier, make_core, until
 
 HONEST = PeerId(b"h" * 32)
 LIAR = PeerId(b"l" * 32)
+LARGEST_BLOCK_S = BLOCK_WIRE_BYTES_MAX * 8 / 1_900_000
+"""Time for the largest block on a link of 2 Mbit/s, of which packet headers take a twentieth."""
 
 
 Behaviour = Callable[[Request], Response | None]
@@ -74,6 +79,8 @@ class Harness:
     """Whether a segment is executed as soon as its certificate arrives."""
     unresponsive: set[PeerId] = field(default_factory=set)
     """The peers whose requests never complete."""
+    transfer_s: float = 0.0
+    """How long a response would take. A request with a shorter timeout fails."""
 
     def __post_init__(self) -> None:
         # The source chain is still at its genesis here, so the node starts at height 0.
@@ -97,7 +104,7 @@ class Harness:
         if peer in self.unresponsive:
             await asyncio.Event().wait()
         response = self.peers[peer](message)
-        if response is None:
+        if response is None or self.transfer_s > timeout_s:
             raise RequestError("gone")
         return response
 
@@ -310,6 +317,41 @@ def test_a_slow_peer_cannot_keep_the_fetch_to_itself(harness: Harness) -> None:
     assert asked == [HONEST, LIAR, LIAR, *[HONEST] * 4]
 
 
+def test_a_segment_of_the_largest_blocks_arrives_at_2_mbit_per_second(harness: Harness) -> None:
+    """Eight full blocks and an empty one share a finalization."""
+    harness.source.certified_every = 15
+    harness.source.blocks(9)
+    harness.mark_executed(Height(6), is_boundary=True)
+    context = FetchContext(core=harness.core, pool=harness.pool, peers=harness)
+    fetch = ChainFetch(context, FetchChain(Height(7), None, (HONEST,)), now_ms=0)
+    page_ms = int(LARGEST_BLOCK_S * 1000)
+    found = None
+    for now_ms in range(0, 9 * page_ms, page_ms):
+        request = fetch.next_request(now_ms)
+        assert request is not None
+        page = harness.honest(replace(request.message, count=1))
+        found = fetch.on_response(HONEST, page, now_ms + page_ms)
+    assert len(found or ()) == 9
+
+
+def test_a_peer_that_drips_pages_without_a_certificate_is_logged_and_replaced(
+    harness: Harness, caplog: pytest.LogCaptureFixture
+) -> None:
+    harness.source.certified_every = 16
+    harness.source.blocks(10)
+    harness.mark_executed(Height(6), is_boundary=True)
+    harness.peers[LIAR] = harness.honest
+    context = FetchContext(core=harness.core, pool=harness.pool, peers=harness)
+    fetch = ChainFetch(context, FetchChain(Height(7), None, (LIAR,)), now_ms=0)
+    now_ms = 0
+    while (request := fetch.next_request(now_ms)) is not None and request.peer == LIAR:
+        now_ms += fetch.request_timeout_ms - 1
+        fetch.on_response(LIAR, harness.honest(replace(request.message, count=1)), now_ms)
+    assert request is not None
+    assert fetch.on_response(HONEST, harness.honest(request.message), now_ms)
+    assert caplog.messages == ["segment_timed_out"]
+
+
 def test_a_chain_fetch_ends_when_its_last_peer_has_disconnected(harness: Harness) -> None:
     """The peer leaves while its segment is verified, just before the pass is refilled."""
     context = FetchContext(core=harness.core, pool=harness.pool, peers=harness)
@@ -417,6 +459,37 @@ async def test_an_unresponsive_peer_delays_a_block_fetch_only_briefly(
     assert harness.heights() == [1]
 
 
+async def test_three_copies_of_the_largest_block_arrive_at_2_mbit_per_second(
+    harness: Harness,
+) -> None:
+    harness.transfer_s = 3 * LARGEST_BLOCK_S
+    await harness.fetcher.fetch_block(FetchBlock(harness.source.steps[1].digest, ()))
+    assert harness.heights() == [1]
+
+
+def test_a_sender_does_not_disconnect_a_node_that_reads_at_2_mbit_per_second() -> None:
+    assert Limits().write_stall_s > 3 * LARGEST_BLOCK_S
+    assert BLOCK_WIRE_BYTES_MAX / snapshot.READ_BYTES_PER_S_MIN > LARGEST_BLOCK_S
+
+
+def test_a_silent_peer_does_not_keep_a_block_fetch_from_asking_the_others_again(
+    harness: Harness,
+) -> None:
+    """The honest peer does not have the block yet, and the silent peer is asked only once."""
+    harness.peers[LIAR] = lambda _: None
+    context = FetchContext(core=harness.core, pool=harness.pool, peers=harness)
+    fetch = BlockFetch(context, FetchBlock(ZERO_DIGEST, (LIAR,)), now_ms=0)
+    asked = []
+    for now_ms in range(0, fetch.request_timeout_ms, 50):
+        if (request := fetch.next_request(now_ms)) is not None:
+            asked.append(request.peer)
+            if request.peer == HONEST:
+                fetch.on_response(HONEST, harness.honest(request.message), now_ms)
+    assert asked == [LIAR, *[HONEST] * fetches.PASSES_MAX]
+    fetch.on_response(LIAR, None, now_ms)
+    assert fetch.is_done
+
+
 async def test_fetched_transactions_must_match_the_requested_hashes(harness: Harness) -> None:
     digest, block, _, _ = harness.source.steps[1]
     missing = dict(enumerate(map(wire_hash, block.transactions)))
@@ -501,7 +574,7 @@ def test_responses_never_exceed_the_size_of_a_frame(
     respond, steps = harness.honest, harness.source.steps[2:5]
     blocks = tuple(encode(step.block) for step in steps)
     assert respond(GetChain(1, 2, 64)) == ChainResponse(1, blocks, steps[-1].certificate, 6)
-    monkeypatch.setattr(server, "RESPONSE_BYTES_MAX", len(blocks[0]) + 10)
+    monkeypatch.setattr(server, "PAGE_BYTES_MAX", len(blocks[0]) + 10)
     assert respond(GetChain(1, 2, 64)) == ChainResponse(1, blocks[:1], steps[0].certificate, 6)
     monkeypatch.setattr(server, "RESPONSE_BYTES_MAX", 100)
     monkeypatch.setattr(server, "BLOCK_BYTES_MAX", 100)
