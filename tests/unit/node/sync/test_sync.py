@@ -25,6 +25,7 @@ from consensus.ports import (
 )
 from ledger.block import Block
 from ledger.transaction import wire_hash
+from ledger.validators import VoteKind
 from ledger.values import ZERO_DIGEST, Epoch, Height, StrictDecoder, TimeMs, View, encode
 from node.admission.pipeline import Admission
 from node.blocks.pool import BlockPool, PoolBlock
@@ -231,6 +232,20 @@ async def test_a_peer_that_sends_an_invalid_segment_is_penalized_and_replaced(
 
     assert await harness.sync(dishonest) == ALL
     assert harness.penalties == [(LIAR, "bad_response")]
+
+
+@pytest.mark.parametrize("change", ["swapped", "removed"])
+async def test_a_block_with_another_parent_certificate_is_rejected(
+    harness: Harness, change: str
+) -> None:
+    """The block keeps its hash, and the swapped certificate is a genuine one of the same parent."""
+    parent, wanted = harness.source.steps[1:3]
+    other = encode(harness.source.certify(parent.block.header, VoteKind.FINALIZE))
+    forged = replace(wanted.block, parent_certificate=other if change == "swapped" else b"")
+    harness.peers = {LIAR: lambda _: BlockResponse(0, encode(forged)), **harness.peers}
+    await harness.fetcher.fetch_block(FetchBlock(wanted.digest, (LIAR,)))
+    assert harness.penalties == [(LIAR, "bad_response")]
+    assert [block.wire_block for block in harness.pool] == [wanted.block]
 
 
 async def test_a_peer_with_fewer_blocks_than_it_claims_is_skipped_without_a_penalty(
