@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import sys
 from typing import Any, get_args
 
 import pytest
@@ -25,6 +26,7 @@ NAMES = [rule["alert"] for rule in alerts()]
 PANELS = [panel for panel in dashboard()["panels"] if panel["type"] != "row"]
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux nodes export process metrics")
 def test_every_metric_used_by_alerts_and_dashboard_is_exposed() -> None:
     used = metrics_used()
     assert len(used) > 25
