@@ -12,10 +12,12 @@ lost its turns.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from consensus.ports import PeerId
+from ledger.errors import LedgerError
+from ledger.execution import AdmissionRules
 from ledger.values import TimeMs
 from node.core.mempool import Entry, Mempool
 from node.core.shared import Core
@@ -45,7 +47,7 @@ class Gossip:
         """Create the gossip component.
 
         Args:
-            core: The shared state, for the mempool and the height.
+            core: The shared state, for the mempool, the chain and the ledger state.
             network: Batches and sends the transactions.
             is_validator: Returns whether a peer is in the current validator set.
         """
@@ -64,13 +66,12 @@ class Gossip:
 
     def resend_overdue(self, now_ms: TimeMs) -> None:
         """Send the oldest overdue transactions again, to every peer whose link has room."""
-        mempool = self._core.mempool
         height = self._core.progress.height
-        wires = overdue_transactions(mempool, now_ms)
+        wires = self._overdue(now_ms, RESEND_AFTER_MS, RESEND_TRANSACTIONS)
         # While no block becomes final, the leaders could not use a backlog. Sending it would only
         # delay the votes and blocks that the network needs in order to resume.
         if height > self._last_resend_height:
-            backlog = overdue_transactions(mempool, now_ms, BACKLOG_TRANSACTIONS, BACKLOG_AFTER_MS)
+            backlog = self._overdue(now_ms, BACKLOG_AFTER_MS, BACKLOG_TRANSACTIONS)
             wires = max(wires, backlog, key=len)
         self._last_resend_height = height
         if wires:
@@ -80,39 +81,41 @@ class Gossip:
 
     def on_connected(self, peer: PeerId) -> None:
         """Send the oldest pending transactions to a newly connected peer."""
-        wires = _wires_to_resend(self._core.mempool.oldest(BACKLOG_TRANSACTIONS))
+        wires = self._overdue(self._core.now_ms(), after_ms=0, count=BACKLOG_TRANSACTIONS)
         if wires:
             # Gossip has no recipient argument, so every other peer is excluded instead.
             others = [other for other in self._network.connected() if other != peer]
             self._network.gossip(wires, exclude=others)
 
+    def _overdue(self, now_ms: TimeMs, after_ms: int, count: int) -> list[bytes]:
+        """Return the oldest ``count`` overdue transactions, or as many as fit ``RESEND_BYTES``."""
+        core = self._core
+        final_ms = core.chain.head().header.time_ms
+        # This node's clock may have been set back, which does not affect its peers.
+        rules = AdmissionRules(core.state, max(now_ms, final_ms), final_ms)
+        wires: list[bytes] = []
+        total_bytes = 0
+        for entry in overdue_entries(core.mempool, now_ms, after_ms):
+            try:
+                rules.validate(entry.transaction)
+            except LedgerError:
+                # Its sender has been frozen or has new keys, for example. Peers would reject every
+                # repeat and charge this node for it, and the later transactions would get no turn.
+                continue
+            total_bytes += len(entry.transaction.wire)
+            if len(wires) == count or total_bytes > RESEND_BYTES:
+                break
+            wires.append(entry.transaction.wire)
+        return wires
 
-def overdue_transactions(
-    mempool: Mempool,
-    now_ms: TimeMs,
-    count: int = RESEND_TRANSACTIONS,
-    after_ms: int = RESEND_AFTER_MS,
-) -> list[bytes]:
-    """Return up to ``count`` encoded transactions that should be sent again, oldest first.
 
-    A transaction is overdue when it has been pending for ``after_ms``. It also counts as overdue if
-    its arrival time is later than ``now_ms``. In that case the clock has been set back, and could
-    take hours to reach the arrival time again.
+def overdue_entries(mempool: Mempool, now_ms: TimeMs, after_ms: int) -> Iterator[Entry]:
+    """Yield the transactions that have been pending for ``after_ms``, oldest first.
+
+    A transaction also counts as overdue if its arrival time is later than ``now_ms``. In that case
+    the clock has been set back, and could take hours to reach the arrival time again.
     """
-    return _wires_to_resend(
-        entry
-        for entry in mempool.oldest(count)
-        if now_ms < entry.received_ms or now_ms >= entry.received_ms + after_ms
-    )
-
-
-def _wires_to_resend(entries: Iterable[Entry]) -> list[bytes]:
-    """Return the encodings of as many of the transactions as fit into ``RESEND_BYTES``."""
-    wires = []
-    total_bytes = 0
-    for entry in entries:
-        total_bytes += len(entry.transaction.wire)
-        if total_bytes > RESEND_BYTES:
-            break
-        wires.append(entry.transaction.wire)
-    return wires
+    for entry in mempool.oldest(len(mempool)):
+        if entry.received_ms <= now_ms < entry.received_ms + after_ms:
+            return
+        yield entry

@@ -22,7 +22,7 @@ from consensus.ports import Input, PeerId, Verdict
 from ledger.crypto import SigningKey
 from ledger.errors import LedgerError
 from ledger.values import Digest, TimeMs
-from node.admission.gossip import overdue_transactions
+from node.admission.gossip import RESEND_AFTER_MS, RESEND_TRANSACTIONS, overdue_entries
 from node.blocks.executor import block_batch
 from node.blocks.pool import PoolBlock
 from node.blocks.validation import has_valid_payload
@@ -326,7 +326,8 @@ class Process:
             self.world.crash(self.node, "between effects")
 
     def _do_housekeeping(self) -> None:
-        wires = overdue_transactions(self.components.mempool, self.wall_ms())
+        overdue = overdue_entries(self.components.mempool, self.wall_ms(), RESEND_AFTER_MS)
+        wires = [entry.transaction.wire for entry in overdue][:RESEND_TRANSACTIONS]
         if wires:
             self.send(self.peers, TransactionBatch(tuple(wires)))
         if not self._is_syncing:

@@ -54,12 +54,12 @@ def node(network: Mock) -> Node:
     return make_observer(Chain(make_network()), NodeConfig(p2p=P2pConfig(peers=(far,))))
 
 
-def add_pending(node: Node, count: int, received_ms: int = GENESIS_TIME_MS) -> list[bytes]:
+def add_pending(node: Node, count: int, signer: str = "gov-1") -> list[bytes]:
     """Add transactions to the mempool, and return their encodings."""
-    chain, operation = Chain(), pay("bob", 1)
-    transactions = [chain.transaction("alice", operation) for _ in range(count)]
+    chain, operation = Chain(make_network()), pay("bob", 1)
+    transactions = [chain.transaction("gov-1", operation, signers=[signer]) for _ in range(count)]
     for transaction in transactions:
-        node.mempool.add(transaction, "bank", TimeMs(received_ms))
+        node.mempool.add(transaction, "bank", TimeMs(GENESIS_TIME_MS))
     return [transaction.wire for transaction in transactions]
 
 
@@ -93,6 +93,14 @@ def test_the_backlog_is_sent_again_only_after_a_new_block(node: Node, network: M
     assert resent(BACKLOG_AFTER_MS - 1, new_blocks=1) == old[:RESEND_TRANSACTIONS]
     assert resent(BACKLOG_AFTER_MS, new_blocks=0) == old[:RESEND_TRANSACTIONS]
     assert resent(BACKLOG_AFTER_MS, new_blocks=1) == old
+
+
+def test_transactions_that_peers_would_reject_are_not_sent_again(node: Node, network: Mock) -> None:
+    """Peers would pause this node for them, and they would keep the valid ones waiting."""
+    add_pending(node, RESEND_TRANSACTIONS, signer="a replaced key")
+    valid = add_pending(node, 2)
+    node.gossip.resend_overdue(TimeMs(GENESIS_TIME_MS + RESEND_AFTER_MS))
+    network.gossip.assert_called_once_with(valid, exclude=[OBSERVER])
 
 
 def test_transactions_are_sent_again_after_the_clock_was_set_back(
