@@ -378,18 +378,20 @@ class BlockFetch(Fetch):
         """
         super().__init__(context, request.peers, now_ms)
         self._block_hash = request.block_hash
+        self._last_rejoin_ms = now_ms + PASSES_MAX * REQUEST_TIMEOUT_MS
+        """The time after which no peer is added again, so that silent peers let the fetch end."""
         pooled = self._pool.get(request.block_hash)
         if pooled is not None:
             self.is_done = True
             self._deliver((pooled,))
 
     def next_request(self, now_ms: int) -> PeerRequest | None:
-        """Return a request that is due. The next pass does not wait for a silent peer's timeout."""
+        """Return a request that is due. While a peer is silent, the others are asked again."""
         is_only_waiting = bool(self._outstanding) and not self._peers_to_ask
-        is_pass_due = self._passes_left > 0 and now_ms >= self._rejoined_ms + REJOIN_INTERVAL_MS
-        if is_only_waiting and is_pass_due:
+        is_rejoin_due = self._rejoined_ms + REJOIN_INTERVAL_MS <= now_ms <= self._last_rejoin_ms
+        if is_only_waiting and is_rejoin_due:
             self._rejoined_ms = now_ms
-            self._start_pass()
+            self._add_connected_peers()
         return super().next_request(now_ms)
 
     def _make_request(self) -> Request:

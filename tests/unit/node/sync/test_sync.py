@@ -490,17 +490,18 @@ def test_a_sender_does_not_disconnect_a_node_that_reads_at_2_mbit_per_second() -
 def test_a_silent_peer_does_not_keep_a_block_fetch_from_asking_the_others_again(
     harness: Harness,
 ) -> None:
-    """The honest peer does not have the block yet, and the silent peer is asked only once."""
+    """The honest peer lacks the block. The other uses up the passes before it falls silent."""
     harness.peers[LIAR] = lambda _: None
     context = FetchContext(core=harness.core, pool=harness.pool, peers=harness)
     fetch = BlockFetch(context, FetchBlock(ZERO_DIGEST, (LIAR,)), now_ms=0)
-    asked = []
+    asked_ms: dict[PeerId, list[int]] = {LIAR: [], HONEST: []}
     for now_ms in range(0, fetch.request_timeout_ms, 50):
         if (request := fetch.next_request(now_ms)) is not None:
-            asked.append(request.peer)
-            if request.peer == HONEST:
-                fetch.on_response(HONEST, harness.honest(request.message), now_ms)
-    assert asked == [LIAR, *[HONEST] * fetches.PASSES_MAX]
+            asked_ms[request.peer].append(now_ms)
+            if request.peer == HONEST or len(asked_ms[LIAR]) < fetches.PASSES_MAX:
+                fetch.on_response(request.peer, harness.honest(request.message), now_ms)
+    assert len(asked_ms[LIAR]) == fetches.PASSES_MAX
+    assert now_ms - asked_ms[HONEST][-1] <= fetches.REJOIN_INTERVAL_MS
     fetch.on_response(LIAR, None, now_ms)
     assert fetch.is_done
 
