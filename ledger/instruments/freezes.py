@@ -35,15 +35,16 @@ from ledger.instruments.organisations import (
     SecondAgencyMissing,
     UntilOutOfRange,
     require_licence,
-    validate_two_agencies,
+    require_two_agencies,
     validate_until,
 )
-from ledger.operation import Event, Operation, Requirement, admin_with_power
+from ledger.operation import Agencies, Event, Operation, Requirement, admin_with_power
 from ledger.records import Account, AssetClass, KeysField, ThresholdField
 from ledger.values import (
     DAY_MS,
     Address,
     Digest,
+    OrganisationField,
     TextField,
     TimeField,
     format_address,
@@ -72,6 +73,8 @@ class FreezeOrdered(Event, frozen=True, tag=23):
     document: Digest
     until_ms: TimeField
     """The last block time at which the account is frozen, or 0 if the freeze was lifted."""
+    agencies: Agencies
+    """The one or two agencies that signed."""
 
 
 class AccountRecovered(Event, frozen=True, tag=25):
@@ -87,6 +90,10 @@ class AccountRecovered(Event, frozen=True, tag=25):
     sponsor: Address
     """The admin account of the account's sponsor."""
     document: Digest
+    agencies: Agencies
+    """The two agencies that signed."""
+    sponsor_organisation: OrganisationField
+    """The sponsor that signed."""
 
 
 class FreezeAccount(Operation, frozen=True, tag=23):
@@ -122,19 +129,20 @@ class FreezeAccount(Operation, frozen=True, tag=23):
                 f"the admin account of {sponsor.id} cannot be frozen while that organisation has "
                 "powers; only the validators can withdraw them"
             )
+        agencies: Agencies = (actor.organisation,)
         if self.second is None:
             _validate_no_recent_freeze(context, account)
             validate_until(context, self.until_ms, SINGLE_AGENCY_HOLD_MS_MAX)
             updated = replace(account, frozen_until_ms=self.until_ms, is_freeze_joint=False)
         elif self.until_ms == LIFT_FREEZE:
-            validate_two_agencies(context, actor, self.second)
+            agencies = require_two_agencies(context, actor, self.second)
             if not account.is_frozen(context.time_ms):
                 raise UntilOutOfRange(
                     f"until_ms 0 lifts a freeze, but {format_address(self.account)} is not frozen"
                 )
             updated = account.unfrozen(context.time_ms)
         else:
-            validate_two_agencies(context, actor, self.second)
+            agencies = require_two_agencies(context, actor, self.second)
             validate_until(context, self.until_ms, JOINT_FREEZE_MS_MAX)
             updated = replace(account, frozen_until_ms=self.until_ms, is_freeze_joint=True)
         context.put(Account.key(self.account), updated)
@@ -144,6 +152,7 @@ class FreezeAccount(Operation, frozen=True, tag=23):
             second=self.second,
             document=self.document,
             until_ms=self.until_ms,
+            agencies=agencies,
         )
 
 
@@ -186,7 +195,7 @@ class RecoverAccount(Operation, frozen=True, tag=24):
     def apply(self, actor: Account, context: ExecutionContext) -> tuple[Event, ...]:
         account = context.require_account(self.account)
         validate_not_admin(context, account)
-        validate_two_agencies(context, actor, self.second)
+        agencies = require_two_agencies(context, actor, self.second)
         sponsor = context.require_organisation(account.organisation)
         if sponsor.admin in (actor.address, self.second):
             raise SecondAgencyMissing(
@@ -204,6 +213,8 @@ class RecoverAccount(Operation, frozen=True, tag=24):
             second=self.second,
             sponsor=sponsor.admin,
             document=self.document,
+            agencies=agencies,
+            sponsor_organisation=sponsor.id,
         )
         keys_changed = replace_keys(
             context, self.account, self.keys, self.transfer_threshold, self.admin_threshold

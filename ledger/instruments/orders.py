@@ -21,7 +21,7 @@ from ledger.context import ExecutionContext
 from ledger.errors import InsufficientBalance, InvalidOperation
 from ledger.instruments.organisations import (
     SecondAgencyMissing,
-    validate_two_agencies,
+    require_two_agencies,
     validate_until,
 )
 from ledger.instruments.settlements import (
@@ -35,7 +35,7 @@ from ledger.instruments.settlements import (
     add_settlement,
     settlement_id,
 )
-from ledger.operation import Event, Operation, Requirement, admin_with_power
+from ledger.operation import Agencies, Event, Operation, Requirement, admin_with_power
 from ledger.records import Account, AssetClass, Holding, Record
 from ledger.values import (
     DAY_MS,
@@ -83,8 +83,10 @@ class HoldOrdered(Event, frozen=True, tag=19):
     agency: Address
     """The admin account of the ordering agency."""
     second: Address
-    """The admin account of the agency that can confirm the order."""
+    """The account that the order names to confirm it. It need not have signed, or be an agency."""
     document: Digest
+    agencies: Agencies
+    """The ordering agency, and the second agency if it signed."""
 
 
 class OrderHold(Operation, frozen=True, tag=20):
@@ -126,9 +128,10 @@ class OrderHold(Operation, frozen=True, tag=20):
         context.require_account(self.beneficiary)  # Raises if the account does not exist.
         is_joint = context.has_signed(self.second, as_admin=True)
         if is_joint:
-            validate_two_agencies(context, actor, self.second)
+            agencies = require_two_agencies(context, actor, self.second)
             validate_until(context, self.until_ms, SETTLEMENT_MS_MAX)
         else:
+            agencies = (actor.organisation,)
             validate_until(context, self.until_ms, SINGLE_AGENCY_HOLD_MS_MAX)
             _record_single_agency_hold(context, self.owner, self.asset)
 
@@ -164,6 +167,7 @@ class OrderHold(Operation, frozen=True, tag=20):
             agency=actor.address,
             second=self.second,
             document=self.document,
+            agencies=agencies,
         )
         locked = Locked(
             settlement=order_id,

@@ -16,18 +16,15 @@ from msgspec import Struct, field
 from ledger.errors import InvariantViolation
 from ledger.execution import find_original
 from ledger.idempotency import IdempotencyConflict, IdempotencyDuplicate, used_key_error
-from ledger.instruments.freezes import FreezeAccount, RecoverAccount
-from ledger.instruments.orders import OrderHold
+from ledger.instruments.orders import HoldOrdered, OrderHold
 from ledger.instruments.settlements import (
-    CancelSettlement,
     Settlement,
     SettlementEnded,
-    settlement_id,
 )
-from ledger.instruments.titles import ChargeTitle, DischargeTitle
+from ledger.instruments.titles import ChargeTitle
 from ledger.json_codec import field_types, union_members
 from ledger.movements import movements
-from ledger.records import AssetClass, signed_weight
+from ledger.operation import Agencies
 from ledger.registry import AnyEvent, AnyOperation, event_accounts
 from ledger.transaction import (
     NO_OPERATION,
@@ -35,6 +32,7 @@ from ledger.transaction import (
     DecodedTransaction,
     Receipt,
     decode_transaction,
+    proven_accounts,
 )
 from ledger.transaction import Transaction as SignedTransaction
 from ledger.values import (
@@ -128,13 +126,13 @@ class Party(ResponseModel):
 
 
 class EndedOrder(ResponseModel):
-    """A court order whose hold was paid out or lifted."""
+    """A court order whose hold was paid out, lifted, or released after its expiry."""
 
-    agency: Address | None
-    """The admin account of the agency that ordered the hold. It is null if this node does not have
-    the block with the order."""
+    agencies: tuple[str, ...] | None
+    """The ids of the agencies that signed the order, from its `hold_ordered` event. It is null if
+    this node does not have the block with the order."""
     basis: str | None
-    """The legal basis that the order states. It is null whenever `agency` is null."""
+    """The legal basis that the order states. It is null whenever `agencies` is null."""
     until_ms: TimeMs
     """The expiry of the hold. After it, any account can release the assets."""
 
@@ -145,10 +143,12 @@ class Transaction(Outcome):
     time_ms: TimeMs | None = None
     """The time of the block that contains the transaction."""
     sender: Address | None = None
-    second_agencies: tuple[Address, ...] = ()
-    """The agencies that signed a successful transaction as the `second` of an operation. For
-    placing and lifting a hold, this is judged by the keys that the agency has now, so an agency
-    that has since replaced its keys is missing."""
+    """The account in whose name the transaction was sent. See `proven_accounts`."""
+    proven_accounts: tuple[Address, ...] = ()
+    """The accounts whose signatures the receipt shows to have been accepted: the sender, and the
+    sources of the operations that passed. It is empty while the transaction is pending, and if it
+    had no effect for a reason that precedes its first operation. Any other account is only named.
+    """
     memo: str | None = None
     """Public text that the sender attached."""
     idempotency_key: str | None = None
@@ -166,15 +166,18 @@ class Transaction(Outcome):
     """The changes to available balances. Locking an amount in a settlement or under a court order
     counts as a debit."""
     parties: dict[str, Party] = field(default_factory=dict)
-    """Display information about the registered accounts involved, by address."""
+    """Display information about the registered accounts involved, by address. It is today's, and
+    may differ from that at the time of the transaction."""
+    organisations: dict[str, str] = field(default_factory=dict)
+    """Today's names of the organisations in `events` and `ended_orders`, by id."""
     decimals: dict[str, int] = field(default_factory=dict)
     """The number of decimal places of the assets involved, by asset id."""
     title_shares: dict[str, Amount] = field(default_factory=dict)
     """The total number of shares of each title involved, by title id. It is 0 for a title that has
     been removed from its register."""
     ended_orders: dict[str, EndedOrder] = field(default_factory=dict)
-    """The court orders that the transaction paid out or lifted, by order id. Their events are the
-    same as those of an exchange that is delivered or cancelled."""
+    """The court orders that the transaction ended, by order id. Their events have the same types as
+    those of an exchange that is delivered or cancelled."""
 
 
 # --- Outcomes -------------------------------------------------------------------------------------
@@ -284,6 +287,7 @@ def final_transactions(node: Node, height: Height, indices: Sequence[int]) -> It
         decoded = decode_transaction(node.chain_id, wire, validate_keys=False)
         yield Transaction(
             time_ms=block.header.time_ms,
+            proven_accounts=tuple(proven_accounts(decoded.transaction, receipt)),
             **_explanation_fields(node, decoded, receipt),
             **_final_outcome_fields(receipt, Location(height, index)),
             **content_fields(node, decoded, receipt.events),
@@ -307,12 +311,14 @@ def content_fields(
     """
     body = decoded.transaction
     orders = _ended_orders(node, events)
-    addresses = _involved_accounts(node, decoded, events)
-    addresses += [order.agency for order in orders.values() if order.agency is not None]
+    organisation_ids = list(_field_values(events, OrganisationField))
+    for agencies in _field_values(events, Agencies):
+        organisation_ids += agencies
+    for order in orders.values():
+        organisation_ids += order.agencies or ()
     asset_ids = list(_field_values([*body.operations, *events], AssetField))
     return {
         "sender": body.sender,
-        "second_agencies": _second_agencies(node, body) if events else (),
         "memo": body.memo or None,
         "idempotency_key": body.idempotency_key or None,
         "until_ms": body.until_ms,
@@ -320,49 +326,23 @@ def content_fields(
         "operations": body.operations,
         "events": tuple(events),
         "changes": _balance_changes(events),
-        "parties": describe_parties(node, addresses),
+        "parties": describe_parties(node, _involved_accounts(body, events)),
+        "organisations": organisation_names(node, organisation_ids),
         "decimals": asset_decimals(node, asset_ids),
         "title_shares": _title_shares(node, asset_ids),
         "ended_orders": orders,
     }
 
 
-def _involved_accounts(
-    node: Node, decoded: DecodedTransaction, events: Sequence[AnyEvent]
-) -> list[Address]:
-    """Return the accounts that a transaction names, with the admins of its organisations."""
-    operations = decoded.transaction.operations
-    addresses = [decoded.transaction.sender, *_field_values(operations, Address)]
-    for operation in operations:
+def _involved_accounts(body: SignedTransaction, events: Sequence[AnyEvent]) -> list[Address]:
+    """Return the accounts that a transaction or its events name."""
+    addresses = [body.sender, *_field_values(body.operations, Address)]
+    for operation in body.operations:
         if isinstance(operation, ChargeTitle):
             addresses += operation.owners
     for event in events:
         addresses += event_accounts(event)
-    organisations = map(node.state.organisation, _field_values(events, OrganisationField))
-    return addresses + [organisation.admin for organisation in organisations if organisation]
-
-
-def _second_agencies(node: Node, body: SignedTransaction) -> tuple[Address, ...]:
-    """Return the second agencies that signed a transaction, which must have succeeded."""
-    agencies = []
-    for operation in body.operations:
-        match operation:
-            case FreezeAccount() | RecoverAccount() | DischargeTitle() if operation.second:
-                agencies.append(operation.second)  # These operations fail unless it signs.
-            case OrderHold() | CancelSettlement() if operation.second:
-                if _has_agency_signed(node, operation.second, body):
-                    agencies.append(operation.second)
-    return tuple(dict.fromkeys(agencies))
-
-
-def _has_agency_signed(node: Node, address: Address, body: SignedTransaction) -> bool:
-    # Only an agency counts, because any account can add a signer's public key to its own later.
-    account = node.state.account(address)
-    organisation = account and node.state.organisation(account.organisation)
-    if not account or not organisation or organisation.admin != address:
-        return False
-    is_agency = AssetClass.ENFORCEMENT in organisation.powers
-    return is_agency and signed_weight(account, body.signers) >= account.admin_threshold
+    return addresses
 
 
 def _title_shares(node: Node, asset_ids: Iterable[str]) -> dict[str, Amount]:
@@ -377,23 +357,24 @@ def _ended_orders(node: Node, events: Iterable[AnyEvent]) -> dict[str, EndedOrde
             continue
         record = node.state.record(Settlement.key(event.settlement))
         if isinstance(record, Settlement) and record.is_order:
-            agency, basis = _order_origin(node, event.settlement)
-            order = EndedOrder(agency=agency, basis=basis, until_ms=record.until_ms)
+            agencies, basis = _order_origin(node, event.settlement)
+            order = EndedOrder(agencies=agencies, basis=basis, until_ms=record.until_ms)
             orders[event.settlement.hex()] = order
     return orders
 
 
-def _order_origin(node: Node, order_id: Digest) -> tuple[Address, str] | tuple[None, None]:
-    """Return the agency and the legal basis of an order, which the state drops when it ends."""
+def _order_origin(node: Node, order_id: Digest) -> tuple[Agencies, str] | tuple[None, None]:
+    """Return the agencies and the legal basis of an order, which the state drops when it ends."""
     location = first_location(node, order_id)
     if location is not None:
         block = node.chain.require_executed(location.height)
-        wire = node.queries.transaction(block, location.index).wire
+        wire, receipt, _balances = node.queries.transaction(block, location.index)
         body = decode_transaction(node.chain_id, wire, validate_keys=False).transaction
-        for operation in body.operations:
-            agency = operation.source or body.sender
-            if isinstance(operation, OrderHold) and settlement_id(agency, operation) == order_id:
-                return agency, operation.basis
+        operations = [item for item in body.operations if isinstance(item, OrderHold)]
+        events = [item for item in receipt.events if isinstance(item, HoldOrdered)]
+        for operation, event in zip(operations, events, strict=True):
+            if event.settlement == order_id:
+                return event.agencies, operation.basis
     return None, None
 
 
@@ -462,6 +443,11 @@ def organisation_name(node: Node, organisation_id: str) -> str:
     """Return the display name of an organisation, or its id if it is not registered."""
     organisation = node.state.organisation(organisation_id)
     return organisation_id if organisation is None else organisation.name
+
+
+def organisation_names(node: Node, organisation_ids: Iterable[str]) -> dict[str, str]:
+    """Return the display names of organisations by id."""
+    return {id_: organisation_name(node, id_) for id_ in dict.fromkeys(organisation_ids)}
 
 
 def asset_decimals(node: Node, asset_ids: Iterable[str]) -> dict[str, int]:

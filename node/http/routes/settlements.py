@@ -16,6 +16,7 @@ from ledger.instruments.settlements import (
     Proposal,
     ProposeSettlement,
     Settlement,
+    SettlementEnded,
     SettlementOutcome,
     settlement_id,
 )
@@ -32,6 +33,7 @@ from node.http.transaction_models import (
     describe_parties,
     final_transaction,
     first_location,
+    organisation_names,
 )
 from node.node import Node
 from storage.schema import Topic
@@ -64,7 +66,14 @@ class SettlementState(ResponseModel):
     is_order: bool
     """Whether this is a court order of an enforcement agency."""
     agencies: tuple[str, ...]
-    """Until a court order ends, the agency that ordered it and the agency that can confirm it."""
+    """Until a court order ends, the agency that ordered it and the organisation that it names to
+    confirm it. The second need not have signed, or be an agency."""
+    ordered_by: tuple[str, ...] | None
+    """The agencies that signed a court order, as in its `hold_ordered` event. Empty for an
+    exchange. Null if the order has ended and the node does not have the block that created it."""
+    ended_by: tuple[str, ...] | None
+    """The agencies that used their power to end it, as in its `settlement_ended` event. Empty if it
+    is open or no such power was used. Null if the node does not have the block that ended it."""
     proposal: Proposal | None
     """Null for a court order, and once the settlement has ended."""
     hold: Hold | None
@@ -80,6 +89,8 @@ class SettlementDetail(ResponseModel):
     settlement: SettlementState
     parties: dict[str, Party]
     """The accounts that take part, by address."""
+    organisations: dict[str, str]
+    """Today's names of the organisations in `agencies`, `ordered_by` and `ended_by`, by id."""
     decimals: dict[str, int]
     """The number of decimal places of the assets in the legs, by asset id."""
 
@@ -124,8 +135,10 @@ async def settlement(node: Node, id: Digest) -> SettlementDetail:
     addresses = [address for leg in legs for address in (leg.giver, leg.receiver)]
     if isinstance(state.terms, OrderHold):
         addresses.append(state.terms.second)
+    organisation_ids = [*state.agencies, *(state.ordered_by or ()), *(state.ended_by or ())]
     return SettlementDetail(
         settlement=state,
+        organisations=organisation_names(node, organisation_ids),
         parties=describe_parties(node, [*addresses, *(state.witnesses or ()), *state.waiting]),
         decimals=asset_decimals(node, [leg.asset for leg in legs]),
     )
@@ -168,15 +181,30 @@ def _describe(node: Node, id_: Digest, creation: Transaction | None = None) -> S
     if not isinstance(record, Settlement):
         raise NotFound(f"there is no settlement or order with the id {id_.hex()}")
     fields = asdict(record) | {"id": id_, "outcome": record.outcome.name.lower()}
+    is_joint = record.hold is not None and record.hold.is_joint
+    fields["ordered_by"] = record.agencies if is_joint else record.agencies[:1]
+    fields["ended_by"] = ()
     if record.outcome is not SettlementOutcome.OPEN:
         # The ledger deletes the terms when a settlement ends.
         creation = creation or _first_transaction(node, id_)
-        fields |= {"legs": None, "witnesses": None}
+        fields |= {"legs": None, "witnesses": None, "ended_by": _ending_agencies(node, id_)}
+        fields["ordered_by"] = None if record.is_order else ()
         if creation is not None:
             fields |= _original_fields(id_, creation)
     elif now_ms() > record.until_ms:
         fields["outcome"] = "expired"
     return SettlementState(**fields)
+
+
+def _ending_agencies(node: Node, id_: Digest) -> tuple[str, ...] | None:
+    """Return the agencies in the event that ended a settlement, or None if its block is pruned."""
+    topic = Topic.object(f"settlement:{id_.hex()}")
+    for location in node.queries.locations(topic, None, newest_first=True):
+        receipt = node.queries.receipt(location.height, location.index)
+        for event in () if receipt is None else receipt.events:
+            if isinstance(event, SettlementEnded) and event.settlement == id_:
+                return event.agencies
+    return None
 
 
 def creation_memo(node: Node, id_: Digest) -> str | None:
@@ -211,5 +239,10 @@ def _original_fields(id_: Digest, transaction: Transaction) -> dict[str, object]
             for event in transaction.events
             if isinstance(event, Locked) and event.settlement == id_
         )
-        return {"terms": terms, "legs": legs, "witnesses": (actor,)}
+        (agencies,) = (
+            event.agencies
+            for event in transaction.events
+            if isinstance(event, HoldOrdered) and event.settlement == id_
+        )
+        return {"terms": terms, "legs": legs, "witnesses": (actor,), "ordered_by": agencies}
     return {}

@@ -15,7 +15,7 @@ from ledger.errors import ExecutionError
 from ledger.genesis import parse_genesis
 from ledger.registry import EVENT_NAMES, OPERATIONS
 from ledger.transaction import DecodedTransaction, Receipt
-from ledger.values import encode
+from ledger.values import encode, name_of
 from tests.support.chain import Chain
 from tests.support.vectors import FOLDER, load
 from tools.generate import tables
@@ -65,3 +65,22 @@ def test_the_first_chain_executes_every_operation_and_reaches_every_receipt_code
     expected.add("weak_public_key")  # The keys of a joining validator are checked in execution.
     expected.remove("execution_error")  # Only a bug in the node can cause it.
     assert codes == expected
+
+
+def test_the_vectors_have_every_act_of_enforcement_with_each_number_of_agencies() -> None:
+    found = {
+        (name_of(type(decoded.transaction.operations[0])), len(event.agencies))
+        for path in FOLDER.glob("execution*.json")
+        for decoded, receipt in replay(path.stem)
+        for event in receipt.events
+        if hasattr(event, "agencies")
+    }
+    counts = {
+        "order_hold": (1, 2),
+        "affirm_settlement": (0, 1),
+        "cancel_settlement": (0, 1, 2),
+        "freeze_account": (1, 2),
+        "recover_account": (2,),
+        "discharge_title": (0, 2),
+    }
+    assert found >= {(name, count) for name in counts for count in counts[name]}

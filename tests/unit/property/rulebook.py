@@ -21,6 +21,14 @@ LAND = 6
 MEMBERSHIP = 10
 ENFORCEMENT = 11
 NEVER = 2**53 - 1
+FIRST_CHECKS = {
+    "set_status": ("account", "account"),
+    "mint": ("asset", "asset"),
+    "authorise_holder": ("asset", "asset"),
+    "register_title": ("asset", "register"),
+    "enter_caveat": ("asset", "title"),
+}
+"""The kind and the field of the record that must exist before an actor's threshold is checked."""
 
 Organisation = namedtuple("Organisation", "powers admin")
 Licence = namedtuple("Licence", "regulator until sandbox")
@@ -70,6 +78,8 @@ class Rulebook:
 
     def execute(self, transaction: Any, now: int) -> str:
         """Apply a transaction atomically, and return the code that its receipt must have."""
+        self.acts: list[tuple[str, ...]] = []
+        """For each act of enforcement in the transaction, the organisations that it names (6.4)."""
         key = transaction.sender, transaction.idempotency_key
         if key in self.used_keys:
             original = self.used_keys[key].transaction
@@ -95,10 +105,15 @@ class Rulebook:
             for operation in transaction.operations:
                 self.actor_address = operation.source or transaction.sender
                 self.actor = actors[self.actor_address]
+                name = operation_name(type(operation))
+                if name in FIRST_CHECKS:
+                    kind, field = FIRST_CHECKS[name]
+                    self.find(kind, getattr(operation, field))
                 require(self.has_signed(self.actor), "insufficient_signatures")
-                getattr(self, operation_name(type(operation)))(operation)
+                getattr(self, name)(operation)
         except PermissionError as rejection:
             self.state = before
+            self.acts = []
             return str(rejection)
         if transaction.idempotency_key:
             self.used_keys[key] = UsedKey(transaction, now)
@@ -211,11 +226,13 @@ class Rulebook:
         require(other.organisation != self.actor.organisation, "second_agency_missing")
         for account in (self.account(self.actor_address), other):
             require(self.has_signed_as_admin(account), "second_agency_missing")
+        self.acts.append((self.actor.organisation, other.organisation))
 
     def require_acts_for_agency(self) -> None:
         self.require_power(self.actor_address, self.actor, ENFORCEMENT)
         account = self.account(self.actor_address)
         require(self.has_signed_as_admin(account), "insufficient_signatures")
+        self.acts.append((self.actor.organisation,))
 
     def require_receiver(self, address: bytes, name: str) -> None:
         asset = self.asset(name)
@@ -551,6 +568,7 @@ class Rulebook:
             self.require_end_within(366, op.until_ms)
         else:
             self.require_end_within(3, op.until_ms)
+            self.acts.append((self.actor.organisation,))
             last = self.state.get(("lone", op.owner, op.asset), -NEVER)
             require(self.now >= last + 30 * DAY, "second_agency_missing")
             self.state["lone", op.owner, op.asset] = self.now
@@ -572,6 +590,7 @@ class Rulebook:
             is_long_ago = account.frozen_until <= self.now - 30 * DAY
             require(account.frozen_until == 0 or is_long_ago, "second_agency_missing")
             self.require_end_within(3, op.until_ms)
+            self.acts.append((self.actor.organisation,))
         else:
             self.require_two_agencies(op.second)
             if op.until_ms == 0:
@@ -592,6 +611,7 @@ class Rulebook:
         self.licence(sponsor, MEMBERSHIP)
         require(self.has_signed_as_admin(self.account(admin)), "insufficient_signatures")
         self.change("account", op.account, signing=op)
+        self.acts[-1] += (sponsor,)
 
     def anchor_record(self, op: Any) -> None:
         self.new("anchor", (self.actor_address, op.reference), op.document)

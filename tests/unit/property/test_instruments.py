@@ -34,6 +34,7 @@ from ledger.errors import LedgerError
 from ledger.execution import simulate
 from ledger.genesis import Genesis, genesis_json, parse_genesis, records_by_key, successor_genesis
 from ledger.instruments.attestations import Attestation
+from ledger.instruments.freezes import AccountRecovered
 from ledger.instruments.governance import SetOrganisation
 from ledger.instruments.organisations import Licence, Sandbox
 from ledger.instruments.settlements import Leg
@@ -274,7 +275,7 @@ class Player:
         """Execute a block of random transactions, and compare its receipts with the model."""
         random = self.random
         self.now += random.choice([1000] * 16 + [DAY_MS, 3 * DAY_MS, 30 * DAY_MS])
-        block, codes = [], []
+        block, codes, acts = [], [], []
         if random.random() < CHANGE_PROBABILITY:
             transaction = self.change_organisation()
             codes.append(self.rules.execute(transaction, self.now))
@@ -290,9 +291,11 @@ class Player:
                     self.compare_rejection(transaction, code)
             block.append(decode_transaction(self.chain.chain_id, encode(transaction)))
             codes.append(code)
+            acts += self.rules.acts
             if transaction.idempotency_key:
                 self.attempts.append(transaction)
-        self._execute_and_compare(block, codes)
+        receipts = self._execute_and_compare(block, codes)
+        assert acts_of_enforcement(receipts) == acts, block
 
     def play_transactions(self, block: list[DecodedTransaction]) -> None:
         """Execute a block of given transactions, and compare its receipts with the model."""
@@ -300,7 +303,9 @@ class Player:
         codes = [self.rules.execute(decoded.transaction, self.now) for decoded in block]
         self._execute_and_compare(block, codes)
 
-    def _execute_and_compare(self, block: list[DecodedTransaction], codes: list[str]) -> None:
+    def _execute_and_compare(
+        self, block: list[DecodedTransaction], codes: list[str]
+    ) -> list[Receipt]:
         root = self.chain.state.root
         outcome = self.chain.execute(*block, time_ms=self.now)
         receipts = outcome.receipts
@@ -314,6 +319,7 @@ class Player:
             self.counts.update(kinds if code == "ok" else [code])
         for decoded, receipt in zip(block, receipts, strict=True):
             self.record_outcome(decoded.transaction, receipt)
+        return receipts
 
     def compare_rejection(self, transaction: Transaction, code: str) -> None:
         """Check a rejected transaction in a simulation, which is much cheaper than a block."""
@@ -486,6 +492,17 @@ class Player:
             "until_ms": lambda: TimeMs(self.now + DAY_MS * choice([0, 1, 3, 30, 300, 3000])),
             "witnesses": lambda: choice([(), (other,), claimants[:4]]),
         }
+
+
+def acts_of_enforcement(receipts: list[Receipt]) -> list[tuple[str, ...]]:
+    """Return the organisations of each event that names agencies, in the rulebook's form."""
+    acts = []
+    for each in (each for receipt in receipts for each in receipt.events):
+        if isinstance(each, AccountRecovered):
+            acts.append((*each.agencies, each.sponsor_organisation))
+        elif agencies := getattr(each, "agencies", ()):
+            acts.append(agencies)
+    return acts
 
 
 def variants_of(value: Any, annotation: Any, oddities: dict[Any, Sequence[Any]]) -> Iterator[Any]:

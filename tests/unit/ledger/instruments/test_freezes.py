@@ -87,7 +87,7 @@ def raise_admin_threshold(chain: Chain, name: str) -> None:
 def test_a_frozen_account_receives_but_cannot_spend_until_the_freeze_ends(chain: Chain) -> None:
     until_ms = chain.until(3)
     assert chain.send("police", freeze("alice", until_ms)).events == (
-        FreezeOrdered(address("alice"), address("police"), None, DOCUMENT, until_ms),
+        FreezeOrdered(address("alice"), address("police"), None, DOCUMENT, until_ms, ("police",)),
     )
     chain.expect_ok("bob", pay("alice", 5))
     chain.expect_failure("account_frozen", "bob+alice", pay("bob", 5, source="alice"))
@@ -447,7 +447,7 @@ def test_a_genesis_cannot_freeze_the_admin_of_an_organisation_with_powers(chain:
 def test_a_recovery_gives_the_whole_account_to_the_new_keys(chain: Chain) -> None:
     accounts = map(address, ("alice", "police", "court", "bank"))
     assert chain.send("police+court+bank", RECOVERY).events == (
-        AccountRecovered(*accounts, DOCUMENT),  # type: ignore[call-arg, arg-type]
+        AccountRecovered(*accounts, DOCUMENT, ("police", "court"), "bank"),  # type: ignore[call-arg, arg-type]
         KeysChanged(address("alice"), (key_weight("heir"),), 1, 1),
     )
     chain.expect_failure("insufficient_signatures", "alice", pay("bob", 1))

@@ -93,7 +93,9 @@ def test_the_events_of_a_hold_name_the_amount_that_was_available(chain: Chain) -
     hold = order(chain.until(), amount=Amount(5_000))
     settlement = settlement_id(address("police"), hold)
     assert chain.send("police", hold).events == (
-        HoldOrdered(settlement, address("alice"), address("police"), address("court"), DOCUMENT),
+        HoldOrdered(
+            settlement, address("alice"), address("police"), address("court"), DOCUMENT, ("police",)
+        ),
         Locked(settlement, address("alice"), hold.beneficiary, MYR, Amount(1_000)),
     )
 
@@ -176,7 +178,14 @@ def test_an_agency_can_cancel_a_settlement_in_which_one_of_the_givers_is_frozen(
 def test_the_event_of_a_joint_freeze_names_both_agencies(chain: Chain) -> None:
     until_ms = chain.until()
     assert chain.send("police+court", freeze("alice", until_ms, "court")).events == (
-        FreezeOrdered(address("alice"), address("police"), address("court"), DOCUMENT, until_ms),
+        FreezeOrdered(
+            address("alice"),
+            address("police"),
+            address("court"),
+            DOCUMENT,
+            until_ms,
+            ("police", "court"),
+        ),
     )
 
 

@@ -50,7 +50,7 @@ def test_delivery_discharges_a_charge_that_the_seller_gave_to_the_witness(chain:
     sale = offer(chain)
     by_witness = replace(affirm(sale), source=address("carol"))
     receipt = chain.send("alice+carol", charge("carol", "alice"), affirm(sale), by_witness)
-    assert TitleDischarged(LOT, address("carol"), DOCUMENT) in receipt.events
+    assert TitleDischarged(LOT, address("carol"), DOCUMENT, ()) in receipt.events
     assert chain.balance("bob", LOT) == 2
     assert encumbrance_count(chain) == 0
 

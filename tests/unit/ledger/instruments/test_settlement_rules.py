@@ -168,7 +168,7 @@ def test_each_step_of_a_delivery_is_reported_by_events(chain: Chain) -> None:
     )
     assert chain.send("bob", affirm(settlement)).events == (
         Locked(settlement, BOB, ALICE, THB, Amount(70)),
-        SettlementEnded(settlement, SettlementOutcome.DELIVERED),
+        SettlementEnded(settlement, SettlementOutcome.DELIVERED, ()),
         Delivered(settlement, ALICE, BOB, MYR, Amount(10)),
         Delivered(settlement, BOB, ALICE, THB, Amount(70)),
     )
@@ -178,7 +178,7 @@ def test_a_cancellation_refunds_only_locked_legs_and_clears_the_terms(chain: Cha
     proposal = propose_settlement(chain.until(), PAYMENT, COUNTER_PAYMENT, witnesses=("carol",))
     settlement = chain.propose("alice", proposal)
     assert chain.send("bob", cancel(settlement)).events == (
-        SettlementEnded(settlement, SettlementOutcome.CANCELLED),
+        SettlementEnded(settlement, SettlementOutcome.CANCELLED, ()),
         Delivered(settlement, ALICE, ALICE, MYR, Amount(10)),
     )
     record = chain.state.record(Settlement.key(settlement))

@@ -177,7 +177,7 @@ def test_a_discharge_removes_only_the_encumbrance_that_it_names(chain: Chain) ->
     entered = chain.send("land", caveat("carol", chain.until()))
     assert entered.events == (TitleEncumbered(LOT, carol, OTHER_DOCUMENT, is_charge=False),)
     assert chain.send("carol", discharge(OTHER_DOCUMENT)).events == (
-        TitleDischarged(LOT, carol, OTHER_DOCUMENT),
+        TitleDischarged(LOT, carol, OTHER_DOCUMENT, ()),
     )
     assert documents(chain) == [DOCUMENT]
     chain.expect_failure("encumbrance_unknown", "bank", discharge(OTHER_DOCUMENT))

@@ -205,27 +205,11 @@ def test_a_payout_names_its_order_even_if_the_order_is_pruned(ledger: Ledger) ->
     def ended_orders() -> Any:
         return ledger.items(f"history/settlement/{order_id.hex()}")[0]["ended_orders"]
 
-    agency = format_address(address("police"))
-    expected = {"agency": agency, "basis": order.basis, "until_ms": order.until_ms}
+    expected = {"agencies": ["police"], "basis": order.basis, "until_ms": order.until_ms}
     assert ended_orders() == {order_id.hex(): expected}
     with write_batch(chain.store) as batch:
         chain.chain.set_first_height(batch, Height(SPAN_HEIGHTS))
-    assert ended_orders() == {order_id.hex(): expected | {"agency": None, "basis": None}}
-
-
-@pytest.mark.parametrize(
-    ("second", "signers", "is_listed"),
-    [("court", ["court"], True), ("court", [], False), ("bob", ["bob"], False)],
-)
-def test_only_an_agency_that_signed_is_listed_as_a_second_agency(
-    ledger: Ledger, second: str, signers: list[str], is_listed: bool
-) -> None:
-    order = hold("alice", 10, ledger.chain.until())
-    ledger.chain.expect_ok("police", order)
-    lift = replace(cancel(settlement_id(address("police"), order)), second=address(second))
-    ledger.chain.expect_ok("police", lift, signers=["police", *signers])
-    listed = ledger.items("transactions")[0]["second_agencies"]
-    assert listed == ([format_address(address(second))] if is_listed else [])
+    assert ended_orders() == {order_id.hex(): expected | {"agencies": None, "basis": None}}
 
 
 def test_a_delivery_or_release_has_the_memo_of_the_proposal(ledger: Ledger) -> None:
