@@ -70,6 +70,8 @@ def _parse(response: object) -> tuple[Settlement, Operation | None]:
     if fields.get("outcome") == "expired":
         fields["outcome"] = "open"  # The ledger keeps it open until it is cancelled.
     creation = fields.pop("terms", None)
+    for name in ("ordered_by", "ended_by"):  # These come from events, and not from the record.
+        fields.pop(name, None)
     try:
         _, record = record_from_json(Settlement, fields, "settlement")
         validate_text_fields(record)
