@@ -196,23 +196,41 @@ def add_operations(
         view: Provides the decimals of assets and the terms of settlements.
         operations: All operations of a transaction.
         sender: The sender of the transaction, or None if that is not decided yet.
-        with_effects: Whether to put each operation's summary and later effects before it.
+        with_effects: Whether to begin with a summary of all operations, and to put the later
+            effects of each operation before it.
     """
     view.expect_assets(operations)
     view.expect_terms(operations, sender)
+    if with_effects and sender is not None:
+        _add_summary(preview, view, operations, sender)
     for number, operation in enumerate(operations, start=1):
         heading = f"Operation {number} of {len(operations)}: {name_of(type(operation))}"
         created = {f"new {kind}": text for kind, text in created_ids(operation, sender).items()}
         values = describe_operation(view, operation, sender) | created
         implied: list[str] = []
-        actor = operation.source or sender
-        if with_effects and actor is not None:
-            if summary := summarize(view, operation, actor):
-                preview.add(f"Summary of operation {number} for {format_address(actor)}", summary)
-                implied = [path for path in values if _LEG_FIELD.fullmatch(path)]
-            if effects := later_effects(view, operation, actor):
+        if with_effects and sender is not None:
+            implied = [path for path in values if _LEG_FIELD.fullmatch(path)]
+            if effects := later_effects(view, operation, operation.source or sender):
                 preview.add(f"Later effects of operation {number}", effects)
         preview.add(heading, values, implied)
+
+
+def _add_summary(
+    preview: Preview, view: NodeView, operations: Sequence[Operation], sender: Address
+) -> None:
+    """Add one section for each acting account, with all that its operations move."""
+    sections: dict[Address, dict[str, str]] = {}
+    for number, operation in enumerate(operations, start=1):
+        actor = operation.source or sender
+        summary = summarize(view, operation, actor)
+        if len(operations) > 1:
+            # An operation that moves nothing can still give away an account, so it is listed too.
+            summary = summary or {"does": f"{name_of(type(operation))} (see below)"}
+            summary = {f"operation {number} {label}": text for label, text in summary.items()}
+        if summary:
+            sections.setdefault(actor, {}).update(summary)
+    for actor, values in sections.items():
+        preview.add(f"Summary for {format_address(actor)}", values)
 
 
 # --- Transactions ---------------------------------------------------------------------------------

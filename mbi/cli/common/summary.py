@@ -1,4 +1,4 @@
-"""Summarizes settlements and orders: who gives what to whom, and what happens later (ADR 0040).
+"""Summarizes operations: who gives what to whom, and what happens later (ADR 0040).
 
 An operation on a settlement contains only an id, and a simulation shows only what a transaction
 changes at once. Some operations also allow another account to act later, without a further
@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from ledger.instruments.assets import Burn, Mint, Transfer
 from ledger.instruments.freezes import LIFT_FREEZE, FreezeAccount
 from ledger.instruments.orders import OrderHold
 from ledger.instruments.settlements import (
@@ -18,20 +19,47 @@ from ledger.instruments.settlements import (
     Leg,
     ProposeSettlement,
 )
+from ledger.instruments.titles import ChargeTitle, RegisterTitle
 from ledger.operation import Operation
 from ledger.values import TITLE_SEPARATOR, Address, format_address, time_text
 from mbi.cli.common.node_view import NodeView
 
 
 def summarize(view: NodeView, operation: Operation, actor: Address) -> dict[str, str]:
-    """Describe the amounts that a settlement or an order moves. Every leg is included.
+    """Describe everything that an operation moves or pledges. The result is empty if it does not.
 
     Args:
         view: Provides the decimals of assets and the terms of settlements.
         operation: The operation.
         actor: The account on whose behalf the operation runs.
     """
+    match operation:
+        case Transfer(amount=amount, asset=asset, to=to):
+            return {"gives": f"{view.amount_text(amount, asset)} to {format_address(to)}"}
+        case Mint(amount=amount, asset=asset, to=to):
+            return {"issues": f"{view.amount_text(amount, asset)} to {format_address(to)}"}
+        case Burn(amount=amount, asset=asset):
+            return {"burns": view.amount_text(amount, asset)}
+        case RegisterTitle():
+            return dict(_first_shares(view, operation))
+        case ChargeTitle(title=title, holder=holder):
+            return {"charges": f"all shares of {title} in favour of {format_address(holder)}"}
+    return _summarize_settlement(view, operation, actor)
+
+
+def _first_shares(view: NodeView, registration: RegisterTitle) -> Iterator[tuple[str, str]]:
+    """Yield a label and a text for each owner of a new title."""
+    title = f"{registration.register}{TITLE_SEPARATOR}{registration.reference}"
+    for number, share in enumerate(registration.owners, start=1):
+        shares = view.amount_text(share.shares, title)
+        yield f"issues to owner {number}", f"{shares} to {format_address(share.owner)}"
+
+
+def _summarize_settlement(view: NodeView, operation: Operation, actor: Address) -> dict[str, str]:
+    """Describe every leg of the settlement or order that an operation creates or names, if any."""
     match operation, _terms(view, operation):
+        case _, None:
+            return {"moves": "unknown amounts, because the settlement's terms are unknown"}
         case CancelSettlement(), ProposeSettlement() as terms:
             legs = {
                 f"cancels leg {number}": _movement_text(view, leg)

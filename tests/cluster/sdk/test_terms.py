@@ -167,7 +167,7 @@ def test_the_exchange_comes_first_and_only_json_lists_the_cleared_record(net: De
     commands.mbi(f"tx build affirm_settlement --settlement {id_} --out draft.json")
     result = commands.mbi("tx sign draft.json --from alice --yes --out signed.json --json")
     assert [" ".join(line.split()) for line in result.err.splitlines()[1:6]] == [
-        f"Summary of operation 1 for {alice} <alice>",
+        f"Summary for {alice} <alice>",
         f"gives in leg 1 0.01 issuer/MYR (1 minor units) to {bob} <bob>",
         f"gets in leg 2 0.02 issuer/MYR (2 minor units) from {bob} <bob>",
         f"others in leg 3 0.03 issuer/MYR (3 minor units) from {bob} <bob> to {carol} <carol>",
@@ -177,6 +177,34 @@ def test_the_exchange_comes_first_and_only_json_lists_the_cleared_record(net: De
     assert "-> none" not in result.err
     record = json.loads(result.out)["preview"]["sections"][-1]["values"]
     assert record["legs[3].receiver"] == f"{carol} -> none"
+
+
+def test_the_summary_comes_first_and_covers_every_operation(net: Devnet) -> None:
+    alice, bob = (f"{net.account(name).address} <{name}>" for name in ("alice", "bob"))
+    id_ = propose(net, "alice", leg(net, "alice", "bob", 100), leg(net, "bob", "alice", 1))
+    anchor = f"anchor_record --reference lease --document {'ab' * 32}"
+    commands.mbi(f"tx build {anchor} --out draft.json")
+    for operation in (
+        f"affirm_settlement --settlement {id_} --source bob",
+        f"mint --to bob --asset {MYR} --amount 2",
+        f"transfer --to alice --asset {MYR} --amount 900000 --source bob",
+        f"burn --asset {MYR} --amount 3 --source bob",
+        f"cancel_settlement --settlement {'cd' * 32}",
+    ):
+        commands.mbi(f"tx build {operation} --add-to draft.json")
+    shown = commands.mbi("tx sign draft.json --from alice --cosigner bob --out half.json", 2).err
+    assert [" ".join(line.split()) for line in shown.splitlines()[1:11]] == [
+        f"Summary for {alice}",
+        "operation 1 does anchor_record (see below)",
+        f"operation 3 issues 2.00 issuer/MYR (200 minor units) to {bob}",
+        "operation 6 moves unknown amounts, because the settlement's terms are unknown",
+        f"Summary for {bob}",
+        f"operation 2 gets in leg 1 1.00 issuer/MYR (100 minor units) from {alice}",
+        f"operation 2 gives in leg 2 0.01 issuer/MYR (1 minor units) to {alice}",
+        f"operation 4 gives 900,000.00 issuer/MYR (90000000 minor units) to {alice}",
+        "operation 5 burns 3.00 issuer/MYR (300 minor units)",
+        "Operation 1 of 6: anchor_record",
+    ]
 
 
 def test_a_cancellation_shows_the_record_if_the_node_withholds_the_terms(
