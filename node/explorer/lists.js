@@ -23,14 +23,14 @@ const ROW_LABELS = {
 
 /**
  * A list of transactions. `lastColumn` is a function that renders the right end of each row, and
- * `pageAsset` is the id of the asset or title whose history this is.
+ * `pageSubject` is the address or id of the account, asset or settlement whose history this is.
  */
-export function TransactionList({ transactions = [], lastColumn = ageColumn, pageAsset }) {
+export function TransactionList({ transactions = [], lastColumn = ageColumn, pageSubject }) {
   const renderRow = (transaction) => html`
     <li key=${transaction.id}>
       <span>
         ${ROW_LABELS[transaction.status]?.()}${" "}
-        <${Sentence} transaction=${transaction} pageAsset=${pageAsset} isRow />
+        <${Sentence} transaction=${transaction} pageSubject=${pageSubject} isRow />
       </span>${" "}
       <span>${lastColumn(transaction)}</span>
     </li>`;

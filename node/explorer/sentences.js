@@ -8,6 +8,8 @@ import { formatClass, formatCount, isTitle } from "./format.js";
 
 /** A sentence names at most this many transfers of a settlement, and counts the others. */
 const LISTED_TRANSFERS_MAX = 3;
+/** A history has at most this many sentences per transaction, unless it is that of a title. */
+const HISTORY_SENTENCES_MAX = 5;
 const SETTLEMENT_OPERATIONS = ["propose_settlement", "affirm_settlement", "cancel_settlement"];
 
 // --- Parts of sentences --------------------------------------------------------------------------
@@ -33,11 +35,11 @@ export function organisationName(id, parties) {
   return Object.values(parties).find((party) => party.organisation === id)?.organisation_name ?? id;
 }
 
-/** Name an asset or a title. On its own page (`pageAsset`), a title needs no id. */
+/** Name an asset or a title. In its own history (`pageSubject`), a title needs no id. */
 function assetLink(id) {
   const link = html`<${AssetLink} id=${id} />`;
   if (!isTitle(id)) return link;
-  return ({ pageAsset }) => (id === pageAsset ? "the title" : html`the title ${link}`);
+  return ({ pageSubject }) => (id === pageSubject ? "the title" : html`the title ${link}`);
 }
 
 function amount({ amount: minorUnits, asset }) {
@@ -110,7 +112,7 @@ const EVENT_SENTENCES = {
     assetLink(event.asset),
   ],
   leg_proposed: (event, transaction) => [
-    account(actorOf(transaction.operations.find(isProposal), transaction)),
+    account(actorOf(proposalOf(event, transaction), transaction)),
     "proposed",
     settlementLink(event.settlement),
     "of",
@@ -165,7 +167,13 @@ const EVENT_SENTENCES = {
   network_changed: () => ["The validators", "scheduled a change to the network"],
 };
 
-const isProposal = (operation) => operation.type === "propose_settlement";
+/** Return the operation that proposed the event's settlement. Events are in the same order. */
+function proposalOf(event, { events, operations }) {
+  const legs = events.filter(({ type }) => type === "leg_proposed");
+  const ids = [...new Set(legs.map((leg) => leg.settlement))];
+  const proposals = operations.filter(({ type }) => type === "propose_settlement");
+  return proposals[ids.indexOf(event.settlement)];
+}
 
 /** Return the account for which an operation acts. */
 export const actorOf = (operation, transaction) => operation?.source ?? transaction.sender;
@@ -176,10 +184,16 @@ const ifSigned = (address, transaction) =>
 
 /** Return the operation of one of the `types` that added or removed the event's charge or caveat. */
 function operationOnTitle(event, transaction, ...types) {
-  return transaction.operations.find(
+  const operations = transaction.operations.filter(
     ({ type, title, document }) =>
       types.includes(type) && title === event.asset && document === event.document,
   );
+  // A transaction can add and remove the same document several times.
+  const events = transaction.events.filter(
+    ({ type, asset, document }) =>
+      type === event.type && asset === event.asset && document === event.document,
+  );
+  return operations[events.indexOf(event)];
 }
 
 function describeEncumbrance(event, transaction) {
@@ -210,11 +224,15 @@ function describeDischarge(event, transaction) {
   return [account(actor), "discharged", "its charge or caveat", ...onTitle];
 }
 
-/** Return the events of a transaction that have the same type and settlement as `event`. */
+/**
+ * Return the events of a transaction that have the same type and settlement as `event`. Those that
+ * concern the page's subject come first, because a sentence may name only the first few.
+ */
 function eventsLike(event, transaction) {
-  return transaction.events.filter(
-    ({ type, settlement }) => type === event.type && settlement === event.settlement,
-  );
+  const rank = (other) => (concerns(other, transaction.pageSubject) ? 0 : 1);
+  return transaction.events
+    .filter(({ type, settlement }) => type === event.type && settlement === event.settlement)
+    .sort((a, b) => rank(a) - rank(b));
 }
 
 function describeLicence(event, transaction) {
@@ -446,18 +464,79 @@ function describeOtherOperations(event, transaction) {
 
 /**
  * The summary of a transaction. It counts the operations that it omits, so that an amount is not
- * taken for the total. In a list row (`isRow`), the verb links to the transaction. `pageAsset` is
- * the id of the asset or title whose page shows the sentence.
+ * taken for the total. In a list row (`isRow`), the verb links to the transaction.
+ *
+ * In a history, `pageSubject` is the address of its account, or the id of its asset, title,
+ * settlement or order. The summary then says what happened to that subject. An account's history
+ * also has transactions that it only sent, such as failed ones, which are summarized as a whole.
  */
-export function Sentence({ transaction, isRow = false, pageAsset = null }) {
-  const event = mainEvent(transaction);
-  const parts = event
-    ? EVENT_SENTENCES[event.type](event, transaction)
-    : describeRequest(transaction);
-  const note = describeOtherOperations(event, transaction);
+export function Sentence({ transaction, isRow = false, pageSubject = null }) {
+  const context = { ...transaction, pageSubject };
   const href = isRow ? `tx/${transaction.id}` : null;
+  const ownEvents = transaction.events.filter((event) => concerns(event, pageSubject));
+  const { sentences, note } =
+    ownEvents.length > 0 ? summarizeEvents(ownEvents, context) : summarizeWhole(context);
   return [
-    renderSentence(parts, { ...transaction, pageAsset }, href),
+    sentences.map((parts, index) => [
+      index > 0 && html`;<br />`,
+      renderSentence(parts, context, index === 0 ? href : null),
+    ]),
     note && html` <span class="muted">(${note})</span>`,
   ];
+}
+
+const describeEvent = (event, transaction) => EVENT_SENTENCES[event.type](event, transaction);
+
+function summarizeWhole(transaction) {
+  const event = mainEvent(transaction);
+  const sentence = event ? describeEvent(event, transaction) : describeRequest(transaction);
+  return { sentences: [sentence], note: describeOtherOperations(event, transaction) };
+}
+
+// --- Histories -----------------------------------------------------------------------------------
+
+/** Return whether an event names the account, asset or settlement with this address or id. */
+function concerns(event, id) {
+  // A `reference` is free text, which could imitate any id.
+  const namesSubject = ([field, value]) => field !== "reference" && value === id;
+  return Boolean(id) && Object.entries(event).some(namesSubject);
+}
+
+/** Describe some of a transaction's events, and note whether the transaction did more. */
+function summarizeEvents(events, transaction) {
+  const leadingEvents = (list) => [...new Set(list.map((event) => leadingEvent(event, transaction)))];
+  const changes = leadingEvents(events);
+  const shown = isTitle(transaction.pageSubject) ? changes : changes.slice(0, HISTORY_SENTENCES_MAX);
+  const sentences = shown.map((event) => describeEvent(event, transaction));
+  if (shown.length < changes.length)
+    return { sentences, note: `and ${formatCount(changes.length - shown.length, "more change")}` };
+
+  const operationCount = transaction.operations.length;
+  const isPart = operationCount > 1 && changes.length < leadingEvents(transaction.events).length;
+  return { sentences, note: isPart && `part of a transaction with ${operationCount} operations` };
+}
+
+/** Return the event whose sentence covers `event`. One step of a settlement has many events. */
+function leadingEvent(event, transaction) {
+  if (event.type === "title_discharged") return saleOf(event.asset, transaction) ?? event;
+  if (!event.settlement) return event;
+
+  const ofType = (type) => eventsLike({ type, settlement: event.settlement }, transaction);
+  const [start] = [...ofType("hold_ordered"), ...ofType("leg_proposed")];
+  const [end] = ofType("settlement_ended");
+  if (event.type === "hold_ordered") return event;
+  // A lock or an agreement is implied by the end or the start of the settlement.
+  if (end || start) return end ?? start;
+  if (event.type === "locked") return ofType("locked").find(({ giver }) => giver === event.giver);
+  return event;
+}
+
+/** Return the end of the exchange that delivered a title. Its sentence includes the discharges. */
+function saleOf(title, transaction) {
+  const isSale = ({ type, outcome, settlement }) =>
+    type === "settlement_ended" &&
+    outcome === "delivered" &&
+    !(settlement in transaction.ended_orders) &&
+    eventsLike({ type: "delivered", settlement }, transaction).some(({ asset }) => asset === title);
+  return transaction.events.find(isSale);
 }

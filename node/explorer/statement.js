@@ -39,7 +39,7 @@ export function Statement({ address, height, balances }) {
       Download CSV
     </a>`;
   const content = showsTransactions
-    ? html`<${TransactionList} transactions=${list.items} lastColumn=${dateColumn} />`
+    ? html`<${TransactionList} transactions=${list.items} lastColumn=${dateColumn} pageSubject=${address} />`
     : html`<${Lines} lines=${list.items ?? []} namesAssets=${choice === ALL_ASSETS} />`;
 
   return html`<${Section} title="Statement" note=${downloadLink}>

@@ -1,4 +1,5 @@
-// Tests that the account and asset pages never show a part of a list as the whole.
+// Tests that the account and asset pages describe their own subject, and never show a part of a
+// list as the whole.
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { Client, newKey } from "../../clients/js/mbi.js";
@@ -18,7 +19,9 @@ async function send(sender, ...operations) {
     headers: { "Content-Type": "application/json" },
     body: JSON.stringify({ tx }),
   });
-  assert.equal((await response.json()).status, "finalized");
+  const { id, status } = await response.json();
+  assert.equal(status, "finalized");
+  return id;
 }
 
 test("each payment of one transaction is a line with its own counterparty", async () => {
@@ -101,4 +104,72 @@ test("a title's page reports an error of its list of owners, and does not call i
   await page.getByRole("alert").getByText("The list is unavailable.").waitFor();
   assert.doesNotMatch(await page.locator("main").innerText(), /Free to be sold/);
   await page.close();
+});
+
+const transfer = (to, asset, amount = "1") => ({ type: "transfer", to: to.address, asset, amount });
+
+/** Register a title that alice owns, and return its id. */
+async function registerTitle(reference, shares = "1") {
+  const owners = [{ owner: alice.address, shares }];
+  const title = { register: "issuer/ACRES", reference, document: "d".repeat(64), owners };
+  await send(issuer, { type: "register_title", ...title });
+  return `issuer/ACRES:${reference}`;
+}
+
+/** Return the text of each row in the history on a page. */
+async function historyOf(path) {
+  const page = await openPage(`${nodeUrl}/${path}`);
+  if (path.startsWith("account/"))
+    await page.getByLabel("Asset").selectOption({ label: "All activity" });
+  const rows = page.locator(".transactions li > :first-child");
+  await rows.first().waitFor();
+  const texts = await rows.allInnerTexts();
+  await page.close();
+  return texts.map((text) => text.replace(/\s+/g, " ").trim());
+}
+
+test("a history says everything that a transaction did to its own subject", async () => {
+  const title = await registerTitle("GIFT", "10");
+  const decoy = { type: "anchor_record", reference: title, document: "e".repeat(64) };
+  const gifts = [transfer(dave, title), transfer(carol, title, "9")];
+  await send(alice, decoy, transfer(bob, alice.asset), ...gifts);
+  const note = "(part of a transaction with 4 operations)";
+  assert.equal(
+    (await historyOf(`asset/${title}`))[0],
+    "alice transferred 1 share of the title to dave; " +
+      `alice transferred 9 shares of the title to carol ${note}`,
+  );
+  assert.equal(
+    (await historyOf(`asset/${alice.asset}`))[0],
+    `alice paid 0.01 issuer/MYR to bob ${note}`,
+  );
+  assert.equal(
+    (await historyOf(`account/${carol.address}`))[0],
+    `alice transferred 9 shares of the title ${title} to carol ${note}`,
+  );
+
+  await send(alice, ...Array(7).fill(transfer(bob, alice.asset)));
+  assert.match((await historyOf(`account/${bob.address}`))[0], /to bob \(and 2 more changes\)$/);
+});
+
+test("a history names its own settlement, and its own leg among many", async () => {
+  const title = await registerTitle("SWAP");
+  const leg = (receiver, asset, amount = "1") => ({
+    giver: alice.address,
+    receiver: receiver.address,
+    asset,
+    amount,
+  });
+  const terms = { witnesses: [dave.address], lock: null, until_ms: Date.now() + 600_000 };
+  const proposal = (...legs) => ({ type: "propose_settlement", salt: 4, legs, ...terms });
+  const payments = ["1", "2", "3"].map((amount) => leg(bob, alice.asset, amount));
+  const id = await send(
+    alice,
+    proposal(leg(bob, alice.asset, "500")),
+    proposal(...payments, leg(carol, title)),
+  );
+  assert.match((await historyOf(`asset/${title}`))[0], /settlement of the title from alice to carol/);
+  const { events } = await (await fetch(`${nodeUrl}/v1/transactions/${id}`)).json();
+  const [row] = await historyOf(`settlement/${events.at(-1).settlement}`);
+  assert.match(row, /^alice proposed a settlement of 0.01 .* 1 more transfer \(part of/);
 });

@@ -46,7 +46,7 @@ function example(kind, type) {
 }
 
 /** Render the summary of a transaction in the browser. Every account is named by its address. */
-function summarize(events, operation = "propose_settlement") {
+function summarize(events, operation = "propose_settlement", overrides = {}) {
   const operations = [example("operations", operation)];
   const decimals = { "bank/MYR": 2, "bank/BOND": 0 };
   const status = events.length > 0 ? "finalized" : "failed";
@@ -59,9 +59,9 @@ function summarize(events, operation = "propose_settlement") {
     const { Sentence } = await import("/explorer/sentences.js");
     transaction.parties = new Proxy({}, { get: (_, name) => ({ name }) });
     const element = document.createElement("p");
-    render(html`<${Sentence} transaction=${transaction} />`, element);
+    render(html`<${Sentence} transaction=${transaction} pageSubject=${transaction.page} />`, element);
     return element.textContent;
-  }, { ...defaults, status, operations, events, decimals });
+  }, { ...defaults, status, operations, events, decimals, ...overrides });
 }
 
 test("every event type has its sentence", async () => {
@@ -95,4 +95,17 @@ test("a sale names the buyer and the price, whichever leg comes first", async ()
   const sentence = "alice bought 10 bank/BOND from bob for 1,000.00 bank/MYR";
   assert.equal(await summarize([bonds, payment]), sentence);
   assert.equal(await summarize([payment, bonds]), sentence);
+});
+
+test("a history names the proposer of its own settlement", async () => {
+  const first = example("events", "leg_proposed");
+  const proposal = example("operations", "propose_settlement");
+  const overrides = { page: "own", operations: [proposal, { ...proposal, source: "bob" }] };
+  const events = [first, { ...first, settlement: "own" }];
+  assert.match(await summarize(events, undefined, overrides), /^bob proposed/);
+});
+
+test("the history of a hold's beneficiary does not say that the owner locked the assets", async () => {
+  const events = [example("events", "hold_ordered"), example("events", "locked")];
+  assert.match(await summarize(events, "order_hold", { page: "receiver" }), /ordered a hold on 1,000/);
 });

@@ -71,7 +71,7 @@ export default function AssetPage({ id }) {
         <${Holders} asset=${asset} isTitle=${isTitle} holders=${holders} />
         <${Encumbrances} encumbrances=${encumbrances} parties=${parties} />
         <${Section} title="History">
-          <${TransactionList} transactions=${history.items} lastColumn=${dateColumn} pageAsset=${id} />
+          <${TransactionList} transactions=${history.items} lastColumn=${dateColumn} pageSubject=${id} />
           ${history.items?.length === 0 && html`<p>${emptyHistory}</p>`}
           <${ListEnd} list=${history} label="Show earlier" isHistory />
         <//>

@@ -66,7 +66,7 @@ export default function SettlementPage({ id }) {
       <div>
         ${settlement.legs && transfers}
         <${Section} title="History">
-          <${TransactionList} transactions=${history} lastColumn=${dateColumn} />
+          <${TransactionList} transactions=${history} lastColumn=${dateColumn} pageSubject=${settlement.id} />
           <${HistoryStart} />
         <//>
       </div>
