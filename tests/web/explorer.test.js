@@ -213,7 +213,7 @@ test("a title in an open settlement is not shown as free, and the settlement lis
     until_ms: Date.now() + 600_000,
   });
   const page = await openPage(`${nodeUrl}/title/${title}`);
-  assert.doesNotMatch(await waitForText(page, /proposed/), /Free to be sold|and \d more/);
+  assert.doesNotMatch(await waitForText(page, /proposed/), /No charges or caveats|and \d more/);
   await page.getByRole("link", { name: "a settlement" }).click();
   await waitForText(page, /1 of 2 still to agree/);
   await assertAccessible(page);

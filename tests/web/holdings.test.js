@@ -102,7 +102,7 @@ test("a title's page reports an error of its list of owners, and does not call i
   await page.route(/\/holders/, (route) => route.fulfill({ status: 400, json: problem }));
   await page.goto(`${nodeUrl}/asset/issuer/ACRES:A1`);
   await page.getByRole("alert").getByText("The list is unavailable.").waitFor();
-  assert.doesNotMatch(await page.locator("main").innerText(), /Free to be sold/);
+  assert.doesNotMatch(await page.locator("main").innerText(), /No charges or caveats/);
   await page.close();
 });
 
@@ -172,4 +172,10 @@ test("a history names its own settlement, and its own leg among many", async () 
   const { events } = await (await fetch(`${nodeUrl}/v1/transactions/${id}`)).json();
   const [row] = await historyOf(`settlement/${events.at(-1).settlement}`);
   assert.match(row, /^alice proposed a settlement of 0.01 .* 1 more transfer \(part of/);
+});
+
+test("a title's label says only what was checked", async () => {
+  const page = await openPage(`${nodeUrl}/asset/issuer/ACRES:GIFT`);
+  assert.equal(await page.locator("h1 + .label").innerText(), "No charges or caveats");
+  await page.close();
 });

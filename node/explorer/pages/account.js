@@ -79,7 +79,8 @@ function FreezeNotice({ account }) {
   return html`<p class="state bad">
     <span>
       Frozen by <a href="orders">order of ${agencies}</a> until${" "}
-      <${Expiry} ms=${account.frozen_until_ms} />. It can receive assets, but cannot send them.
+      <${Expiry} ms=${account.frozen_until_ms} />. It cannot send assets. The freeze does not
+      stop it from receiving them.
     </span>
   </p>`;
 }
@@ -96,13 +97,13 @@ function BalanceFigures({ balance, height }) {
   const lockedFigure = html`<div>
     <dt>Locked</dt>
     <dd><strong>${renderAmount({ ...balance, amount: balance.locked })}</strong></dd>
-    <dd>in addition to the available balance</dd>
+    <dd>in addition to the balance</dd>
   </div>`;
   return html`
     <div>
       <dt>${balance.name}</dt>
       <dd><strong>${renderAmount(balance)}</strong></dd>
-      <dd>available at block ${formatNumber(height)}</dd>
+      <dd>balance at block ${formatNumber(height)}</dd>
     </div>
     ${balance.locked !== "0" && lockedFigure}`;
 }

@@ -86,7 +86,10 @@ export default function AssetPage({ id }) {
     </div>`;
 }
 
-/** Say whether a title can be sold, as `text` with a CSS class (`tone`). */
+/**
+ * Say what restricts a title itself, as `text` with a CSS class (`tone`). Other things that can
+ * prevent a sale, such as the freeze of an owner's account, are not checked.
+ */
 function describeTitleStatus(title, encumbrances, holders) {
   if (title.supply === "0") return { tone: "bad", text: "No longer in the register" };
 
@@ -110,7 +113,7 @@ function describeTitleStatus(title, encumbrances, holders) {
 
   if (encumbrances.length > 0)
     return { tone: "", text: "A sale needs the consent of the charge holder" };
-  return { tone: "good", text: "Free to be sold" };
+  return { tone: "", text: "No charges or caveats" };
 }
 
 function RegisterTitles({ register, refreshKey }) {

@@ -47,7 +47,7 @@ export default function SettlementPage({ id }) {
   const transfers = html`
     <${Section}
       title=${TRANSFER_TITLES[settlement.outcome] ?? "Planned transfers"}
-      note=${isOpen ? "solid line: the assets are locked and ready" : undefined}
+      note=${isOpen ? "solid line: the assets are locked" : undefined}
     >
       <${Legs}
         legs=${settlement.legs}
