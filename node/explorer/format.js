@@ -35,6 +35,12 @@ export const formatClass = (name) => name.replaceAll("_", "-");
 /** Return whether an asset id names a title. Title ids have the form REGISTER:REFERENCE. */
 export const isTitle = (assetId) => assetId.includes(":");
 
+/** Return whether a licence is the trial licence whose limits apply to an asset. */
+export const isSandboxFor = (licence, asset) =>
+  licence.sandbox?.asset === asset.id &&
+  licence.licence_class === asset.asset_class &&
+  asset.id.startsWith(`${licence.holder}/`);
+
 // There is deliberately no function that shortens an asset id to its code. Any licensed
 // organisation can create an asset with the code MYR and the name "Ringgit", and only the
 // organisation in the id tells "shop/MYR" from "issuer/MYR".

@@ -3,9 +3,9 @@
 // Each example is the earliest one in the history of an event type. Payments do not appear in these
 // histories, so no amount of them can displace an example or make it harder to find.
 import { html } from "./vendor/preact-htm.js";
-import { useResource } from "./api.js";
+import { requestAll, useResource } from "./api.js";
 import { Section } from "./components.js";
-import { assetPath, shortAddress } from "./format.js";
+import { assetPath, isSandboxFor, shortAddress } from "./format.js";
 import { useRefreshKey } from "./live.js";
 import { organisationName } from "./sentences.js";
 
@@ -16,14 +16,27 @@ const RELOAD_INTERVAL_MS = 30_000;
 
 const MONEY = ["deposit", "e_money"];
 
-const isDelivery = ({ events }) => events.some(({ outcome }) => outcome === "delivered");
-const sandboxOf = ({ operations }) => operations.find((operation) => operation.sandbox)?.sandbox;
+const isDelivery = (event, { events }) =>
+  events.some(({ settlement, outcome }) => settlement === event.settlement && outcome === "delivered");
 const settlementPath = (event) => `settlement/${event.settlement}`;
 const eventAssetPath = (event) => assetPath(event.asset);
 
 /**
+ * Return the asset that is on trial under the event's licence, whose page shows the limits. There
+ * is none if it has not been created yet, or if a full licence has replaced the trial.
+ */
+function assetOnTrial(event, { assets, licences }) {
+  const licence = licences.find(
+    ({ holder, licence_class: licenceClass }) =>
+      holder === event.organisation && licenceClass === event.licence_class,
+  );
+  return licence && assets.find((asset) => isSandboxFor(licence, asset));
+}
+
+/**
  * An example of a use is an event of `eventType` whose asset has one of the `classes`, if they are
- * given, and whose transaction passes `accepts`, if it is given. `path` returns its page.
+ * given, and that passes `accepts`, if it is given. `path` returns its page. Both also get the
+ * current `records`: the assets and the licences.
  * Its card says `text`, followed by the name of the account or organisation in the event's field
  * `party`.
  */
@@ -75,8 +88,8 @@ const USES = [
     text: "The limits of a trial licence granted to",
     party: "organisation",
     eventType: "licence_set",
-    accepts: sandboxOf,
-    path: (event, transaction) => assetPath(sandboxOf(transaction).asset),
+    accepts: (event, transaction, records) => assetOnTrial(event, records),
+    path: (event, records) => assetPath(assetOnTrial(event, records).id),
   },
   {
     label: "Court orders",
@@ -98,18 +111,19 @@ const USES = [
 export function Uses() {
   const refreshKey = useRefreshKey(RELOAD_INTERVAL_MS);
   const assets = useResource("/v1/assets?titles=exclude&limit=100", refreshKey).data?.items ?? [];
-  const classById = new Map(assets.map((asset) => [asset.id, asset.asset_class]));
+  const licences = useResource("/v1/licences?limit=100", refreshKey, requestAll).data?.items ?? [];
+  const records = { assets, licences };
   // USES is constant, so the hook is called equally often in every rendering.
   const examples = USES.flatMap((use) => {
     const path = `/v1/history/event/${use.eventType}?order=asc&limit=${SEARCHED_TRANSACTIONS}`;
     const transactions = useResource(path, refreshKey).data?.items ?? [];
-    return findExample(use, transactions, classById) ?? [];
+    return findExample(use, transactions, records) ?? [];
   });
   if (examples.length === 0) return null;
 
   const renderExample = ({ use, event, transaction }) => html`
     <li key=${use.label}>
-      <h3><a class="row-link" href=${use.path(event, transaction)}>${use.label}</a></h3>
+      <h3><a class="row-link" href=${use.path(event, records)}>${use.label}</a></h3>
       <p>${use.text} ${nameOf(event[use.party], transaction)}</p>
     </li>`;
   return html`<${Section} title="What this ledger is used for" note="one example of each use">
@@ -123,12 +137,14 @@ function nameOf(id, { parties }) {
 }
 
 /** Return the first example of a use as `{ use, event, transaction }`, or null if there is none. */
-function findExample(use, transactions, classById) {
+function findExample(use, transactions, records) {
+  const classById = new Map(records.assets.map((asset) => [asset.id, asset.asset_class]));
   // A title has the class of its register, whose id precedes the colon.
   const hasClass = ({ asset }) => use.classes.includes(classById.get(asset.split(":")[0]));
   const isExample = (event) => event.type === use.eventType && (!use.classes || hasClass(event));
-  for (const transaction of transactions.filter(use.accepts ?? Boolean)) {
-    const event = transaction.events.find(isExample);
+  for (const transaction of transactions) {
+    const isAccepted = (event) => !use.accepts || use.accepts(event, transaction, records);
+    const event = transaction.events.filter(isExample).find(isAccepted);
     if (event) return { use, event, transaction };
   }
   return null;

@@ -103,6 +103,9 @@ test("the overview has a card for each use, and holders are listed by amount", a
   const bondCard = cards.filter({ hasText: "Bonds and other securities" });
   assert.match(await bondCard.innerText(), /delivered to Sample Pension Fund/);
   assert.match(await cards.filter({ hasText: "sandbox" }).innerText(), /granted to Sample Wallet/);
+  await page.getByRole("link", { name: "Regulatory sandbox" }).click();
+  const limits = await page.locator("aside section", { hasText: "Trial ends" }).innerText();
+  assert.match(limits, /at most 50,000\.00 .*at most 20 authorisations, 2 used/s);
 
   await page.goto(`${env.MBI_NODE}/asset/sample-railway/BOND`);
   await page.getByText("These are all holders").waitFor();

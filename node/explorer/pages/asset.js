@@ -3,7 +3,7 @@
 // A title is one unique item, owned in shares. An encumbrance restricts its sale, and is either a
 // charge, which secures a debt, or a caveat, which records a dispute.
 import { html, useState } from "../vendor/preact-htm.js";
-import { usePagedList, useResource } from "../api.js";
+import { requestAll, usePagedList, useResource } from "../api.js";
 import { nowMs } from "../clock.js";
 import { hashFile, hex } from "../client/mbi.js";
 import {
@@ -28,6 +28,7 @@ import {
   formatDate,
   formatNumber,
   isNever,
+  isSandboxFor,
   titleReference,
 } from "../format.js";
 import { TransactionList, dateColumn } from "../lists.js";
@@ -36,6 +37,8 @@ import { useRefreshKey } from "../live.js";
 /** The first byte of the state key of every asset (protocol section 6.2). */
 const ASSET_KEY_PREFIX = "\x03";
 const PAUSE_NOTICE = "Paused: it can only be returned to its issuer";
+/** Licences change rarely and can take many requests, so they are reloaded slowly. */
+const LICENCE_RELOAD_INTERVAL_MS = 10_000;
 
 export default function AssetPage({ id }) {
   const refreshKey = useRefreshKey();
@@ -79,6 +82,7 @@ export default function AssetPage({ id }) {
       <aside>
         ${isTitle && html`<${TitleProof} id=${id} />`}
         ${isTitle && html`<${DocumentCheck} registeredHash=${asset.document} />`}
+        ${!isTitle && asset.policy.holder_authorisation && html`<${SandboxLimits} asset=${asset} />`}
         <${Section} title="Details">
           <${Facts} rows=${isTitle ? titleFacts(asset) : assetFacts(asset, isRegister)} />
         <//>
@@ -255,6 +259,25 @@ function DocumentCheck({ registeredHash }) {
       <input class="visually-hidden" id="file" type="file" onChange=${compare} />
     </p>
     <p class=${result && `small state ${result.tone}`} role="status">${result?.text}</p>
+  <//>`;
+}
+
+/** The limits of the trial licence for an asset. Every asset on trial has authorised holders. */
+function SandboxLimits({ asset }) {
+  const refreshKey = useRefreshKey(LICENCE_RELOAD_INTERVAL_MS);
+  const licences = useResource("/v1/licences?limit=100", refreshKey, requestAll).data?.items ?? [];
+  const licence = licences.find((candidate) => isSandboxFor(candidate, asset));
+  if (!licence) return null;
+
+  const { supply_max: supplyMax, holders_max: holdersMax } = licence.sandbox;
+  const rows = [
+    ["Supply", `at most ${formatAmount(supplyMax, asset.decimals)} ${asset.id}`],
+    ["Holders", `at most ${formatNumber(holdersMax)} authorisations, ${formatNumber(asset.authorisations)} used`],
+    ["Trial ends", html`<${Expiry} ms=${licence.until_ms} />`],
+  ];
+  return html`<${Section} title="Regulatory sandbox">
+    <${Facts} rows=${rows} />
+    <p class="muted small">After the trial ends, the asset can only be returned to its issuer.</p>
   <//>`;
 }
 
