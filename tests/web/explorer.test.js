@@ -251,7 +251,7 @@ test("a court order is labelled as an order, and is shown as paid out after the 
   assert.match(text, /Sent by Land office Court order .* by Financial regulator Legal basis Act-613/);
   assert.ok(links.includes(`/settlement/${id}`));
   await page.getByRole("link", { name: "Orders", exact: true }).click();
-  assert.match(await waitForText(page, /paid out/), /bob Hold of 50\.00 issuer\/MYR Act-613 paid out/);
+  assert.match(await waitForText(page, /Hold of/), /bob Hold of 50\.00 issuer\/MYR Act-613 paid out/);
   const cells = page.getByRole("row", { name: /Act-613/ }).locator("td");
   const [date, agency, second] = await cells.allTextContents();
   const nameOf = async (id) => (await new Client(nodeUrl).request(`/v1/organisations/${id}`)).name;
