@@ -32,6 +32,8 @@ COLUMNS: Final = (
     "is_order",
     "outcome",
     "description",
+    "ordered_by",
+    "ended_by",
 )
 
 HEADING: Final = "\ufeff" + ",".join(COLUMNS) + "\r\n"
@@ -62,6 +64,8 @@ def format_lines(lines: Iterable[Mapping[str, Any]]) -> str:
             "is_order": "true" if line["is_order"] else "false",
             "outcome": line["outcome"],
             "description": line["description"],
+            "ordered_by": _format_agencies(line["ordered_by"]),
+            "ended_by": _format_agencies(line["ended_by"]),
         }
         for line in lines
     )
@@ -69,8 +73,9 @@ def format_lines(lines: Iterable[Mapping[str, Any]]) -> str:
 
 def format_end(first_page: Mapping[str, Any], line_count: int) -> str:
     """Return the last row, which has the kind ``end`` and says what the file covers."""
-    memo = f"End of statement. Lines: {line_count}. {describe_period(first_page)}"
-    return _format_rows([{"kind": "end", "memo": memo}])
+    # The column `memo` is left to text that users chose, so that no memo can pass for this text.
+    description = f"End of statement. Lines: {line_count}. {describe_period(first_page)}"
+    return _format_rows([{"kind": "end", "description": description}])
 
 
 def describe_period(page: Mapping[str, Any]) -> str:
@@ -89,6 +94,10 @@ def describe_period(page: Mapping[str, Any]) -> str:
         closing = units_text(int(page["closing_balance"]), page["decimals"])
         text += f" Opening balance: {opening}. Closing balance: {closing}."
     return text
+
+
+def _format_agencies(agencies: Iterable[str] | None) -> str:
+    return "(pruned)" if agencies is None else " ".join(agencies)
 
 
 def _escape_formulas(text: str) -> str:

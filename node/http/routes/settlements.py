@@ -112,7 +112,7 @@ async def settlements(node: Node, page: PageRequest) -> Page[SettlementState]:
     records = read_records(node, Settlement, page)
     items = []
     for key, _ in records.items:
-        items.append(_describe(node, Digest(key.removeprefix(Settlement.prefix))))
+        items.append(describe_settlement(node, Digest(key.removeprefix(Settlement.prefix))))
         await asyncio.sleep(0)  # Let other tasks run, because a transaction can be large.
     return Page(items, records.last_position)
 
@@ -130,7 +130,7 @@ async def settlement(node: Node, id: Digest) -> SettlementDetail:
     Args:
         id: The id of the settlement or order, which is the hash of its terms.
     """
-    state = _describe(node, id)
+    state = describe_settlement(node, id)
     legs = state.legs or ()
     addresses = [address for leg in legs for address in (leg.giver, leg.receiver)]
     if isinstance(state.terms, OrderHold):
@@ -156,7 +156,7 @@ async def orders(node: Node, page: PageRequest) -> Page[OrderTransaction]:
     items = []
     for transaction in transactions.items:
         holds = {
-            event.settlement.hex(): _describe(node, event.settlement, transaction)
+            event.settlement.hex(): describe_settlement(node, event.settlement, transaction)
             for event in transaction.events
             if isinstance(event, HoldOrdered)
         }
@@ -175,7 +175,9 @@ def _frozen_until_ms(node: Node, address: Address) -> TimeMs:
     return account.frozen_until_ms
 
 
-def _describe(node: Node, id_: Digest, creation: Transaction | None = None) -> SettlementState:
+def describe_settlement(
+    node: Node, id_: Digest, creation: Transaction | None = None
+) -> SettlementState:
     """Describe a settlement. Pass the transaction that created it, if that is already loaded."""
     record = node.state.record(Settlement.key(id_))
     if not isinstance(record, Settlement):

@@ -16,6 +16,7 @@ from aiohttp import web
 
 from ledger.instruments.settlements import Settlement, SettlementOutcome
 from ledger.movements import MovementKind, movements
+from ledger.operation import Agencies
 from ledger.transaction import decode_transaction
 from ledger.values import (
     Address,
@@ -38,7 +39,7 @@ from node.http.periods import (
 )
 from node.http.problems import COMMON_HEADERS, InvalidCursor
 from node.http.routes.accounts import history_topic, require_asset
-from node.http.routes.settlements import creation_memo
+from node.http.routes.settlements import creation_memo, describe_settlement
 from node.http.routing import (
     INVALID_CURSOR_DETAIL,
     PAGE_ITEMS_MAX,
@@ -106,7 +107,8 @@ class StatementLine(ResponseModel):
     """The counterparty's display name, if it has one."""
     memo: str | None
     """The memo of the transaction. A `delivery` or a `release` instead has the memo of the
-    transaction that created the settlement or court order, or null if the node lacks that block."""
+    transaction that created the settlement or court order, or null if the node lacks that block.
+    Anyone can write any memo, so show it as a quotation and never in place of `description`."""
     settlement: Digest | None
     """The id of the settlement or court order, in a `lock`, a `delivery` or a `release`."""
     is_order: bool
@@ -119,6 +121,13 @@ class StatementLine(ResponseModel):
     description: str | None
     """`kind`, `is_order` and `outcome` in words for the account's owner, such as "Held under a
     court order, then seized". The wording may change. Null if `settlement` is null."""
+    ordered_by: tuple[str, ...] | None
+    """The ids of the agencies that signed the court order. Empty unless `is_order` is true. Null if
+    the order has ended and the node lacks the block that created it."""
+    ended_by: tuple[str, ...] | None
+    """The ids of the agencies that confirmed or lifted the court order, or that cancelled the
+    settlement of a frozen giver. Like `outcome`, it is as of the request. Empty if no agency did,
+    as when a hold is released after its expiry."""
     idempotency_key: str | None
     """The idempotency key of the transaction. It belongs to the transaction's sender, which may be
     another account."""
@@ -317,9 +326,10 @@ def _transaction_lines(
             # Whoever ends a settlement chooses that memo, and any account may open a hash lock.
             memo = creation_memo(node, movement.settlement)
         settlement = _current_settlement(node, movement.settlement)
+        ordered_by, ended_by = _agencies(node, movement.settlement, settlement)
         description = None
         if settlement is not None:
-            description = _describe_movement(movement.kind, settlement, block.header.time_ms)
+            description = _describe_movement(movement.kind, settlement, by_agency=bool(ended_by))
         yield StatementLine(
             height=location.height,
             index=location.index,
@@ -338,6 +348,8 @@ def _transaction_lines(
             is_order=settlement is not None and settlement.is_order,
             outcome=None if settlement is None else _OUTCOMES[settlement.outcome],
             description=description,
+            ordered_by=ordered_by,
+            ended_by=ended_by,
             idempotency_key=transaction.idempotency_key or None,
         )
 
@@ -350,8 +362,20 @@ def _current_settlement(node: Node, id_: Digest | None) -> Settlement | None:
     return record
 
 
-def _describe_movement(kind: MovementKind, settlement: Settlement, time_ms: TimeMs) -> str:
-    """Describe a lock, a delivery or a release that happened at ``time_ms``."""
+def _agencies(
+    node: Node, id_: Digest | None, settlement: Settlement | None
+) -> tuple[Agencies | None, Agencies | None]:
+    """Return the agencies that ordered a settlement, and those that ended it."""
+    if id_ is None or settlement is None:
+        return (), ()
+    if not settlement.is_order and settlement.outcome is not SettlementOutcome.CANCELLED:
+        return (), ()  # An agency can only cancel an exchange, so no block has to be read.
+    state = describe_settlement(node, id_)
+    return state.ordered_by, state.ended_by
+
+
+def _describe_movement(kind: MovementKind, settlement: Settlement, *, by_agency: bool) -> str:
+    """Describe a lock, a delivery or a release. ``by_agency`` says whether an agency ended it."""
     if kind == "lock":
         # A delivery gives the giver no further line, so the line of the lock states the outcome.
         descriptions = _ORDER_LOCKS if settlement.is_order else _SETTLEMENT_LOCKS
@@ -360,9 +384,9 @@ def _describe_movement(kind: MovementKind, settlement: Settlement, time_ms: Time
         return "Payout under a court order" if settlement.is_order else "Delivered by a settlement"
     if not settlement.is_order:
         return "Returned from a cancelled settlement"
-    if time_ms > settlement.until_ms:
-        return "Returned: the court-ordered hold expired"
-    return "Returned: the court-ordered hold was lifted"
+    if by_agency:
+        return "Returned: the court-ordered hold was lifted"
+    return "Returned: the court-ordered hold ended after its expiry"
 
 
 def _display_name(node: Node, address: Address | None) -> str | None:

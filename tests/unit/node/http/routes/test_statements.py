@@ -183,8 +183,11 @@ def test_the_lines_of_a_court_order_say_what_became_of_the_money(
         (lifted.hex(), "cancelled", "Held under a court order, then returned"),
         (expired.hex(), "cancelled", "Held under a court order, then returned"),
         (lifted.hex(), "cancelled", "Returned: the court-ordered hold was lifted"),
-        (expired.hex(), "cancelled", "Returned: the court-ordered hold expired"),
+        (expired.hex(), "cancelled", "Returned: the court-ordered hold ended after its expiry"),
     ]
+    agencies = itemgetter("ordered_by", "ended_by")
+    assert agencies(ledger.items(f"accounts/{ALICE}/statement")[0]) == (["police"], ["court"])
+    assert list(map(agencies, ledger.rows(BOB)[:2])) == [("police", "police"), ("police", "")]
     assert run(["account", "statement", ALICE, "--node", ledger.url]) == 0
     assert "Held under a court order, then seized" in capsys.readouterr().out
 
@@ -192,6 +195,7 @@ def test_the_lines_of_a_court_order_say_what_became_of_the_money(
     with write_batch(chain.store) as batch:
         chain.chain.set_first_height(batch, Height(SPAN_HEIGHTS))
     assert described(DAVE) == [(seized.hex(), "delivered", "Payout under a court order")]
+    assert agencies(ledger.rows(DAVE)[0]) == ("(pruned)", "court")
 
 
 def test_a_payout_names_its_order_even_if_the_order_is_pruned(ledger: Ledger) -> None:
@@ -244,7 +248,7 @@ def test_a_long_statement_is_complete_and_leaves_past_balances_available(ledger:
     *rows, end = ledger.rows(ALICE, f"asset={MYR}&from_height=2")
     assert [Decimal(row["balance"]) * 100 for row in rows] == list(range(1_008, 1_008 + MANY))
     assert (end["kind"], end["amount"]) == ("end", "")
-    assert end["memo"] == (
+    assert end["description"] == (
         f"End of statement. Lines: {MANY}. Period: blocks 2 to 2. "
         "Opening balance: 10.07. Closing balance: 115.07."
     )
@@ -274,7 +278,7 @@ def test_a_download_that_cannot_be_finished_fails(
         ledger.rows(ALICE)
 
     (end,) = ledger.rows(ALICE, f"asset={MYR}")
-    assert "does not retain earlier blocks. Opening balance: 9.97." in end["memo"]
+    assert "does not retain earlier blocks. Opening balance: 9.97." in end["description"]
     for query in ("statement?from_height=1", "statement.csv?from=2001-01-01", "balances?height=1"):
         assert ledger.get(f"accounts/{ALICE}/{query}")["code"] == "pruned"
     assert ledger.get(f"assets/{MYR}/holders?at={chain.base.time_ms}")["code"] == "pruned"
@@ -324,7 +328,7 @@ def test_a_period_that_has_not_ended_is_marked_as_partial(ledger: Ledger) -> Non
     for query, is_partial in (("to=2999-01-01", True), ("to_height=1", False), ("", False)):
         assert ledger.get(f"accounts/{ALICE}/statement?{query}")["is_partial"] is is_partial
         *_rows, end = ledger.rows(ALICE, query)
-        assert ("has not ended yet" in end["memo"]) is is_partial
+        assert ("has not ended yet" in end["description"]) is is_partial
     assert ledger.get(f"accounts/{ALICE}/statement?from_height=2")["items"] == []
 
 
