@@ -87,6 +87,10 @@ def used_key_error(
     key = transaction.idempotency_key
     original_id = original.transaction_id.hex()
     if original.request_hash == request_hash(transaction.operations, transaction.memo):
+        if not transaction.operations:
+            return IdempotencyDuplicate(
+                f"the idempotency key {key} was given up earlier, by transaction {original_id}"
+            )
         return IdempotencyDuplicate(
             f"the request with the idempotency key {key} was carried out earlier, by transaction "
             f"{original_id}; do not sign it again"

@@ -3,7 +3,8 @@
     python check_proof.py payment.proof genesis.json CHAIN_ID [EPOCH:HASH]...
 
 The exit code is 0 only if the file proves that a transaction succeeded or that a record exists.
-If the record is an attestation, it must also be neither revoked nor expired by now.
+An attestation, a licence, a title or a settlement must also not have ended (`record_status`). A
+transaction that succeeded need not be a payment: without operations, it only gave up its key.
 
 A proof file shows either the outcome of a transaction, or the value of a state key at one block
 height. The checker is a light client: it needs no copy of the chain. It works in three steps:
@@ -87,13 +88,21 @@ HEADER_NEXT_VALIDATOR_SET_HASH = 15
 HEADER_PREVIOUS_BOUNDARY_HASH = 16
 VALIDATOR_CHAMBER = 2
 VALIDATOR_CONSENSUS_KEY = 3
+TRANSACTION_OPERATIONS = 4
 TRANSACTION_SIGNERS = 7
 RECEIPT_TRANSACTION_ID = 0
 RECEIPT_CODE = 2
+RECEIPT_OPERATION_INDEX = 3
 
 SUPPORTED_HEADER_VERSION = 1
 CERTIFICATE_TAG = 2
 FINALIZE_VOTE = 3
+NO_OPERATION = -1
+SETTLEMENT_OPEN = 1
+SETTLEMENT_CANCELLED = 3
+ASSET_KEY_PREFIX = b"\x03"
+SETTLEMENT_KEY_PREFIX = b"\x08"
+LICENCE_KEY_PREFIX = b"\x09"
 ATTESTATION_KEY_PREFIX = b"\x0e"
 CHAMBERS = {"government": 1, "commercial": 2}
 
@@ -492,6 +501,59 @@ def check_proof(data: bytes, chain_id: bytes, validators: Any, checkpoints: Any)
     }
 
 
+def record_status(key: bytes, value: bytes, time_ms: int) -> tuple[str, str] | tuple[None, None]:
+    """Judge a record of a kind that stays in the state after it has ended (protocol section 6.2).
+
+    Args:
+        key: The proven state key.
+        value: Its proven value.
+        time_ms: The time of the proof's block. The local time is used if it is later, because the
+            record may have expired since the proof was made.
+
+    Returns:
+        The kind of record and its status, which is ``valid`` or says how it ended. Both are None
+        for any other kind of record, and for a delivered settlement.
+    """
+    now_ms = max(time_ms, time.time_ns() // 1_000_000)
+    if key.startswith(ATTESTATION_KEY_PREFIX):
+        _attested_ms, until_ms, revoked_ms = msgpack.unpackb(value)
+        if revoked_ms is not None:
+            return "attestation", "revoked"
+        has_expired = until_ms is not None and until_ms < now_ms
+        return "attestation", "expired" if has_expired else "valid"
+    if key.startswith(LICENCE_KEY_PREFIX):
+        # A revocation only moves the expiry, so the record does not tell the two apart.
+        _holder, _class, _regulator, _scope, until_ms, _sandbox = msgpack.unpackb(value)
+        return "licence", "ended" if until_ms < now_ms else "valid"
+    is_title = key.startswith(ASSET_KEY_PREFIX) and b":" in key
+    if is_title:
+        _id, _name, _class, _decimals, _issuer, _policy, shares, *_ = msgpack.unpackb(value)
+        return "title", "valid" if shares else "removed"
+    if key.startswith(SETTLEMENT_KEY_PREFIX):
+        outcome, _legs, _waiting, _witnesses, _lock, until_ms, is_order, *_ = msgpack.unpackb(value)
+        kind = "court order" if is_order else "settlement"
+        if outcome == SETTLEMENT_CANCELLED:
+            return kind, "cancelled"
+        if outcome == SETTLEMENT_OPEN:
+            return kind, "expired" if until_ms < now_ms else "valid"
+    return None, None
+
+
+def _judge_transaction(facts: Any) -> None:
+    """Exit with code 1 unless a proven transaction succeeded."""
+    if facts["code"] == "ok":
+        if not msgpack.unpackb(facts["transaction"])[TRANSACTION_OPERATIONS]:
+            print("proven: the idempotency key was given up, and nothing was paid", file=sys.stderr)
+        return
+    if facts["receipt"][RECEIPT_OPERATION_INDEX] == NO_OPERATION:
+        limit = "this does not prove who sent it"
+    else:
+        limit = "only its sender and the sources of earlier operations are proven to have signed"
+    if facts["code"] == "idempotency_duplicate":
+        sys.exit(f"proven: the transaction repeats an earlier request, without effect; {limit}")
+    sys.exit(f"proven: the transaction failed; {limit}")
+
+
 def main(proof_file: str, genesis_file: str, chain_id: str, *checkpoints: str) -> None:
     """Verify a proof file and print the proven facts as JSON.
 
@@ -518,17 +580,14 @@ def main(proof_file: str, genesis_file: str, chain_id: str, *checkpoints: str) -
     data = Path(proof_file).read_bytes()
     facts = check_proof(data, bytes.fromhex(chain_id), validators, trusted_hashes)
     print(json.dumps(facts, default=bytes.hex, indent=1))
-    if facts.get("code") == "idempotency_duplicate":
-        sys.exit("proven: the transaction had no effect, because it repeats an earlier request")
-    if facts.get("code", "ok") != "ok" or facts.get("present") is False:
-        sys.exit("proven: the transaction failed, or the record does not exist")
-    if facts.get("key", b"").startswith(ATTESTATION_KEY_PREFIX):
-        _attested_ms, until_ms, revoked_ms = msgpack.unpackb(facts["value"])
-        if revoked_ms is not None:
-            sys.exit("proven: the attestation is revoked")
-        now_ms = max(facts["time_ms"], time.time_ns() // 1_000_000)
-        if until_ms is not None and until_ms < now_ms:
-            sys.exit("proven: the attestation is expired")
+    if "code" in facts:
+        _judge_transaction(facts)
+    elif not facts["present"]:
+        sys.exit("proven: the record does not exist")
+    else:
+        kind, status = record_status(facts["key"], facts["value"], facts["time_ms"])
+        if status not in (None, "valid"):
+            sys.exit(f"proven: the {kind} is {status}")
 
 
 if __name__ == "__main__":

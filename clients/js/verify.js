@@ -305,7 +305,9 @@ export async function verifyBlock(block, chainId, fetchBlock) {
  * @returns {Promise<object>} The `height` and `time_ms` of the block. A transaction proof adds the
  *   transaction's `id`, its bytes as `tx`, and its receipt's `code`. A state proof adds the `key`,
  *   its `value` (null if the key is absent) and `next_key`, the next larger key in the state (empty
- *   if there is none). Bytes are in hex.
+ *   if there is none). Bytes are in hex. The caller must judge these facts. Unless `code` is "ok",
+ *   do not attribute the transaction to its sender (section 10.1). One without operations has only
+ *   given up its idempotency key, and a licence or an attestation may have ended.
  * @throws {MbiError} If the file is malformed or a check fails.
  */
 export async function verifyProof(bytes, trusted) {

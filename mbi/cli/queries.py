@@ -8,14 +8,17 @@ both commands for a new kind of record, add an entry to ``mbi.cli.common.catalog
 from __future__ import annotations
 
 import functools
+import re
 from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
 import click
 
+from ledger.instruments.organisations import Licence
 from ledger.registry import COLLECTIONS
 from ledger.values import grouped_units_text, time_text
+from mbi.cli.common.attribution import UNPROVEN_SENDER, describe_agencies, has_given_up_key
 from mbi.cli.common.base import (
     KEY_OPTIONS,
     MbiCommand,
@@ -26,6 +29,7 @@ from mbi.cli.common.base import (
 )
 from mbi.cli.common.catalog import RECORD_COMMANDS
 from mbi.cli.common.effects import describe_fields, field_label
+from mbi.cli.common.output import quote
 from mbi.cli.keys import new_account
 from mbi.cli.statements import (
     account_balances,
@@ -39,7 +43,7 @@ from mbi.errors import ExitCode, OperationFailed, Unreachable, UsageError
 from mbi.results import Json
 from mbi.sdk.settlements import verify_terms
 
-HASH_DIGITS: Final = 64
+HASH: Final = re.compile(r"[0-9a-f]{64}")
 SHORT_HASH_DIGITS: Final = 16
 """Number of hex digits to which a hash is shortened in a table. Addresses are never shortened."""
 ELLIPSIS: Final = "…"
@@ -113,7 +117,7 @@ def block_show(session: Session, reference: str, transactions: bool) -> None:
     path = f"/v1/blocks/{path_segment(reference)}"
     if transactions:
         items = client.items(f"{path}/transactions")
-        _print_list(session, items, TRANSACTION_COLUMNS)
+        _print_transactions(session, items)
     else:
         response = client.get(path)
         session.output.document(response)
@@ -171,12 +175,7 @@ def attestation_show(session: Session, document: str, organisation: str | None) 
     """
     document_hash = resolve_hash(document)
     client = session.client()
-    status = client.get("/v1/status")
-    if not status["ready"]:
-        raise Unreachable(
-            f"the node is not ready, so it may not know of a revocation: {status['reason']}; "
-            "try again, or ask another node"
-        )
+    _require_ready(session)
     items = list(client.items(f"/v1/attestations/{document_hash}"))
     if organisation is not None:
         items = [item for item in items if item["organisation"] == organisation]
@@ -190,6 +189,47 @@ def attestation_show(session: Session, document: str, organisation: str | None) 
         raise click.exceptions.Exit(ExitCode.FAILED)
 
 
+def _require_ready(session: Session) -> Json:
+    """Return the status of a node that is up to date, or raise ``Unreachable``."""
+    status: Json = session.client().get("/v1/status")
+    if not status["ready"]:
+        raise Unreachable(
+            f"the node is not ready, so it may not know of a revocation: {status['reason']}; "
+            "try again, or ask another node"
+        )
+    return status
+
+
+@click.command("show", cls=MbiCommand)
+@click.argument("holder")
+@click.option("--licence-class", metavar="CLASS", help="Ignore the holder's other licences.")
+def licence_show(session: Session, holder: str, licence_class: str | None) -> None:
+    r"""Show an organisation's licences, and whether each is still valid.
+
+    Exits with code 1 unless a licence that it shows is valid. A licence has ended if it has expired
+    or was revoked. A script must name the licence that it needs with --licence-class.
+
+    \b
+    Example:
+      mbi licence show issuer --licence-class membership
+    """
+    status = _require_ready(session)
+    now_ms = max(status["now_ms"], status["time_ms"])
+    items = [
+        item | {"status": "ended" if item["until_ms"] < now_ms else "valid"}
+        for item in session.client().items("/v1/licences")
+        if item["holder"] == holder and licence_class in (None, item["licence_class"])
+    ]
+    if not items:
+        of_class = f" and the class {licence_class!r}" if licence_class else ""
+        raise OperationFailed(f"the node has no licence with the holder {holder!r}{of_class}")
+    session.output.document({"items": items})
+    for item in items:
+        session.output.fields(describe_fields(session.view, Licence, item), "Licence")
+    if not any(item["status"] == "valid" for item in items):
+        raise click.exceptions.Exit(ExitCode.FAILED)
+
+
 @click.command("history", cls=MbiCommand, params=[*KEY_OPTIONS])
 @click.argument("address")
 @_limit_option
@@ -199,8 +239,23 @@ def account_history(session: Session, address: str, limit: int | None) -> None:
     ADDRESS is an account address or the name of one of your keys.
     """
     path = f"/v1/accounts/{path_segment(session.resolve_address(address))}/transactions"
-    _print_list(session, session.client().items(path), TRANSACTION_COLUMNS, limit)
+    _print_transactions(session, session.client().items(path), limit)
     _warn_if_pruned(session)
+
+
+def _print_transactions(session: Session, items: Iterable[Json], limit: int | None = None) -> None:
+    shown = _print_list(session, items, TRANSACTION_COLUMNS, limit, to_row=_transaction_row)
+    if not all(item["proven_accounts"] for item in shown):
+        session.output.text(f'"{UNPROVEN_SENDER}": the receipt does not prove who sent it')
+
+
+def _transaction_row(transaction: Json) -> Json:
+    row = transaction | {"memo": quote(transaction["memo"])}
+    if has_given_up_key(transaction):
+        row["status"] = "given up"
+    if not transaction["proven_accounts"]:
+        row["sender"] = f"{UNPROVEN_SENDER} {transaction['sender']}"
+    return row
 
 
 def _warn_if_pruned(session: Session) -> None:
@@ -217,6 +272,7 @@ def make_record_group(kind: str) -> click.Group:
     collection = SHARED_COLLECTIONS.get(kind, ApiCollection(f"{kind}s"))
     path = f"/v1/{collection.name}"
     is_account = kind == "account"
+    is_settlement = collection.name == "settlements"
     extra_commands = {
         "account": [new_account, account_history, account_statement, account_balances],
         "asset": [asset_holders],
@@ -228,11 +284,15 @@ def make_record_group(kind: str) -> click.Group:
     def list_records(session: Session, limit: int | None) -> None:
         # If `includes` is None, `filter` keeps every record.
         records = filter(collection.includes, session.client().items(path))
-        _print_list(session, records, limit=limit)
+        _print_list(
+            session, records, limit=limit, to_row=_settlement_row if is_settlement else dict
+        )
 
     def print_record(session: Session, record: Json) -> None:
         if not session.output.is_json:
             record_type = COLLECTIONS[collection.name]
+            if is_settlement:
+                record = _settlement_row(record)
             fields = describe_fields(session.view, record_type, record)
             if record.get("frozen_until_ms") == 0:
                 fields["frozen_until"] = "never frozen"
@@ -272,7 +332,7 @@ def make_record_group(kind: str) -> click.Group:
         response = session.client().get(f"{path}/{path_segment(record_id)}")
         # Some routes wrap the record, as in {"account": {...}, "balances": [...]}.
         record = response.get(collection.name.removesuffix("s"), response)
-        if collection.name == "settlements":
+        if is_settlement:
             verify_terms(record_id, response)
             # The other fields repeat the terms.
             record = {name: value for name, value in record.items() if name != "terms"}
@@ -283,7 +343,16 @@ def make_record_group(kind: str) -> click.Group:
         if is_account:
             print_balances(session, response["balances"])
 
+    if kind == "licence":
+        group.add_command(licence_show)  # It replaces the generic command.
     return group
+
+
+def _settlement_row(settlement: Json) -> Json:
+    """Replace the lists of agencies by fields that say what each agency did."""
+    lists = ("agencies", "ordered_by", "ended_by")
+    others = {name: value for name, value in settlement.items() if name not in lists}
+    return others | describe_agencies(settlement)
 
 
 def _resolve_id(session: Session, path: str, text: str) -> str:
@@ -308,25 +377,32 @@ def _resolve_id(session: Session, path: str, text: str) -> str:
 
 
 def _print_list(
-    session: Session, items: Iterable[Json], columns: Sequence[str] = (), limit: int | None = None
-) -> None:
-    """Print items as JSON or as a table. By default every scalar field becomes a column."""
+    session: Session,
+    items: Iterable[Json],
+    columns: Sequence[str] = (),
+    limit: int | None = None,
+    to_row: Callable[[Json], Json] = dict,
+) -> list[Json]:
+    """Print items as JSON or as a table, and return those that were printed.
+
+    ``to_row`` rewords an item for the table. By default every scalar field becomes a column.
+    """
     remaining = iter(items)
     shown = list(islice(remaining, limit))
     has_more = next(remaining, None) is not None
     session.output.document({"items": shown, "has_more": has_more})
-    _print_table(session, shown, columns or _scalar_fields(shown))
+    rows = [to_row(item) for item in shown]
+    _print_table(session, rows, columns or _scalar_fields(rows))
     if has_more:
         session.output.warn(f"only the first {limit} items are shown; use --limit N or --all")
+    return shown
 
 
 def _scalar_fields(items: list[Json]) -> list[str]:
     """Return the names of the fields whose value is a scalar in every item."""
-    if not items:
-        return []
     return [
         name
-        for name in items[0]
+        for name in dict.fromkeys(name for item in items for name in item)
         if not any(isinstance(item.get(name), dict | list) for item in items)
     ]
 
@@ -359,5 +435,5 @@ def _display_value(item: Json, name: str) -> Any:
 
 
 def _shorten_hash(value: Any) -> Any:
-    is_hash = isinstance(value, str) and len(value) == HASH_DIGITS
+    is_hash = isinstance(value, str) and HASH.fullmatch(value)
     return value[:SHORT_HASH_DIGITS] + ELLIPSIS if is_hash else value

@@ -17,6 +17,7 @@ from typing import Any, Final
 import click
 
 from ledger.values import grouped_units_text, time_text
+from mbi.cli.common.attribution import agencies_text
 from mbi.cli.common.base import (
     KEY_OPTIONS,
     PATH,
@@ -25,6 +26,7 @@ from mbi.cli.common.base import (
     path_segment,
     require_asset_id,
 )
+from mbi.cli.common.output import quote
 from mbi.errors import IntegrityViolation, Unreachable, UsageError
 from node.home.files import create_file
 from node.http import statement_csv
@@ -72,6 +74,8 @@ def account_statement(
     as in 2027-01-31T17:00+08:00. The CSV file is written only once the statement is complete.
     It can have up to 64 MiB, or about 250,000 lines. Split a longer statement into periods.
 
+    The description comes from the ledger. A memo, in quotation marks, is text that a user chose.
+
     \b
     Examples:
       mbi account statement alice
@@ -95,8 +99,8 @@ def account_statement(
         "balance",
         "counterparty",
         "description",
-        "memo",
         "idempotency key",
+        "memo",
     )
     output.table(columns, map(_statement_row, lines))
     output.note(f"Lines: {len(lines)}. {statement_csv.describe_period(statement)}", style="")
@@ -121,7 +125,13 @@ def _download_csv(
 def _statement_row(line: Mapping[str, Any]) -> list[Any]:
     counterparty = line["counterparty"]
     if line["counterparty_name"]:
-        counterparty += f" ({line['counterparty_name']})"
+        counterparty += f" ({quote(line['counterparty_name'])})"
+    description = line["description"]
+    if line["ordered_by"] != []:
+        description += f"; ordered by {agencies_text(line['ordered_by'])}"
+    if line["ended_by"] != []:
+        verb = "confirmed" if line["outcome"] == "delivered" else "cancelled"
+        description += f"; {verb} by {agencies_text(line['ended_by'])}"
     return [
         time_text(line["time_ms"]),
         line["height"],
@@ -130,9 +140,9 @@ def _statement_row(line: Mapping[str, Any]) -> list[Any]:
         grouped_units_text(int(line["amount"]), line["decimals"]),
         grouped_units_text(int(line["balance"]), line["decimals"]),
         counterparty,
-        line["description"],
-        line["memo"],
+        description,
         line["idempotency_key"],
+        quote(line["memo"]),
     ]
 
 

@@ -62,6 +62,7 @@ TransactionStatus = Literal[
 ]
 
 _USED_KEY_CODES: Final = (IdempotencyDuplicate.code, IdempotencyConflict.code)
+_UNPROVEN_SENDER: Final = "this receipt does not prove who sent the transaction"
 
 
 class Outcome(ResponseModel):
@@ -71,7 +72,8 @@ class Outcome(ResponseModel):
     """The transaction id. It is null if the submitted bytes were malformed, or were rejected before
     they were decoded."""
     status: TransactionStatus
-    """`pending`: waiting for a block. `finalized`: executed successfully in a final block.
+    """`pending`: waiting for a block. `finalized`: executed successfully in a final block; if it
+    has no operations, it has only given up its idempotency key.
     `duplicate`: the transaction `original_id` carried out this request earlier, so this one has no
     effect; do not sign the request again. `failed`: included in a final block, but its operations
     had no effect. `rejected`: not accepted by this node. `expired`: not included before its
@@ -150,7 +152,7 @@ class Transaction(Outcome):
     had no effect for a reason that precedes its first operation. Any other account is only named.
     """
     memo: str | None = None
-    """Public text that the sender attached."""
+    """Public text, which the author of the transaction chose freely."""
     idempotency_key: str | None = None
     """The sender's name for the request. At most one transaction of a sender succeeds with it."""
     until_ms: TimeMs | None = None
@@ -159,7 +161,7 @@ class Transaction(Outcome):
     """A measure of the work that the transaction can cause. Blocks and the mempool limit the total
     weight of their transactions."""
     operations: tuple[AnyOperation, ...] = ()
-    """The operations that the sender signed."""
+    """The requested operations. An account that they name need not have signed."""
     events: tuple[AnyEvent, ...] = ()
     """The events that the operations produced, in order."""
     changes: tuple[BalanceChange, ...] = ()
@@ -241,7 +243,8 @@ def _explanation_fields(
     original = find_original(node.state, decoded.transaction)
     if original is None:
         raise InvariantViolation("idempotency_index", f"the key of {decoded.id.hex()} is missing")
-    detail = str(used_key_error(decoded.transaction, original))
+    # The ledger looks up the key before it checks the sender's signatures.
+    detail = f"{used_key_error(decoded.transaction, original)}; {_UNPROVEN_SENDER}"
     return {"detail": detail, "original_id": original.transaction_id}
 
 
@@ -258,7 +261,8 @@ def _failure_detail(decoded: DecodedTransaction, receipt: Receipt) -> str:
         # The transaction failed before its first operation, when the acting accounts were checked.
         # The receipt does not say which of them failed the check, so name them all.
         actors = dict.fromkeys([sender, *(operation.source or sender for operation in operations)])
-        return f"an acting account could not act: {' or '.join(map(format_address, actors))}"
+        names = " and ".join(map(format_address, actors))
+        return f"it failed before its first operation, in the name of {names}; {_UNPROVEN_SENDER}"
     operation = operations[index]
     accounts = {
         name: getattr(operation, name) for name in _fields_of_type(type(operation), Address)
@@ -266,7 +270,10 @@ def _failure_detail(decoded: DecodedTransaction, receipt: Receipt) -> str:
     accounts["source"] = operation.source or sender
     roles = [f"{name} {format_address(address)}" for name, address in accounts.items() if address]
     position = f"operation {index + 1} of {len(operations)}"
-    return f"{position} ({name_of(type(operation))}) failed, with {', '.join(roles)}"
+    detail = f"{position} ({name_of(type(operation))}) failed, with {', '.join(roles)}"
+    if accounts["source"] not in proven_accounts(decoded.transaction, receipt):
+        detail += "; this receipt does not prove that the source signed"
+    return detail
 
 
 # --- Transactions ---------------------------------------------------------------------------------

@@ -146,6 +146,16 @@ def json_text(value: Any, indent: int | None = 2) -> str:
     return "\n".join(map(escape_controls, lines))
 
 
+def quote(text: str | None) -> str | None:
+    """Put text that a user chose in quotation marks, so that it cannot pass for the command's own.
+
+    Repeated spaces are escaped too, because they could imitate the columns of a table.
+    """
+    if text is None:
+        return None
+    return json.dumps(text, ensure_ascii=False).replace("  ", r" \u0020")
+
+
 def escape_controls(text: str) -> str:
     """Replace each control character by its JSON escape sequence."""
     return _CONTROL_CHARACTERS.sub(lambda match: f"\\u{ord(match[0]):04x}", text)

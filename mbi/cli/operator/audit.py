@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import json
 import re
-import time
 from collections.abc import Callable
 from dataclasses import asdict
 from pathlib import Path
@@ -23,20 +22,21 @@ from ledger.block import Block
 from ledger.errors import LedgerError
 from ledger.genesis import Genesis, chain_id, parse_genesis
 from ledger.idempotency import IdempotencyDuplicate
-from ledger.instruments.attestations import Attestation, AttestationStatus
 from ledger.json_codec import record_to_json, to_json, transaction_to_json
 from ledger.records import Asset, Parameters
 from ledger.registry import RECORDS
-from ledger.transaction import Receipt, Transaction, decode_transaction
+from ledger.transaction import Receipt, Transaction, decode_transaction, proven_accounts
 from ledger.values import (
     DECODING_ERRORS,
     Digest,
     Epoch,
     Wire,
     encode,
+    format_address,
     time_text,
 )
-from mbi.check_proof import ProofRejected, check_proof
+from mbi.check_proof import ProofRejected, check_proof, record_status
+from mbi.cli.common.attribution import attribution_note, label_sender
 from mbi.cli.common.base import (
     ASSET_DECIMALS_OPTION,
     PATH,
@@ -219,8 +219,10 @@ def check(session: Session, file: Path, genesis: Path, checkpoints: tuple[str, .
 
     Prints the facts that the file proves. If the proof is invalid, names the verification step that
     failed and exits with code 5. If a valid proof shows that the transaction failed or was a
-    duplicate, that the record does not exist, or that an attestation is revoked or has expired by
-    now, the exit code is 1.
+    duplicate, or that the record does not exist or is no longer in force, the exit code is 1. This
+    covers a revoked or expired attestation, an ended licence, a removed title, and a cancelled or
+    expired settlement or court order. A transaction that only gave up an idempotency key exits with
+    code 0, but has paid nothing.
 
     A proof does not contain the decimals of the assets that it mentions. They come from the genesis
     file, or from --asset-decimals for an asset that was created later.
@@ -234,41 +236,50 @@ def check(session: Session, file: Path, genesis: Path, checkpoints: tuple[str, .
     trusted_genesis = read_genesis_file(genesis)
     facts = verify_proof(data, trusted_genesis, trusted_hashes)
     contents = _describe_contents(session, trusted_genesis, facts)
-    if status := _attestation_status(facts):
+    kind = status = None
+    if facts.get("record"):
+        key, value = bytes.fromhex(facts["key"]), bytes.fromhex(facts["value"])
+        kind, status = record_status(key, value, facts["time_ms"])
+    if status:
         facts["status"] = status
     session.output.document({"proven": True, **facts})
     # Only a transaction proof has a "code", and only a state proof has "present".
     has_failed = facts.get("code", "ok") != "ok"
     is_absent = facts.get("present") is False
-    is_invalid_attestation = status in ("revoked", "expired")
+    has_ended = status not in (None, "valid")
     if facts.get("code") == IdempotencyDuplicate.code:
         verdict = "PROVEN: the transaction is a DUPLICATE of an earlier one, and had no effect"
+        if not facts["transaction"]["operations"]:
+            verdict += "; its idempotency key was given up earlier"
         session.output.text(verdict, "bold yellow")
     elif has_failed:
         verdict = f"PROVEN: the transaction FAILED with {facts['code']} and had no effect"
         session.output.text(verdict, "bold yellow")
     elif is_absent:
         session.output.text("PROVEN: there is NO record with this key", "bold yellow")
-    elif is_invalid_attestation:
-        session.output.text(f"PROVEN: the attestation is {facts['status'].upper()}", "bold yellow")
+    elif has_ended:
+        session.output.text(f"PROVEN: the {kind} is {facts['status'].upper()}", "bold yellow")
+    elif facts.get("is_given_up"):
+        verdict = "PROVEN: the idempotency key was given up, and this transaction paid NOTHING"
+        session.output.text(verdict, "bold yellow")
     else:
         session.output.text("PROVEN", "bold green")
-    summary = {name: value for name, value in facts.items() if name not in contents}
+    shown_elsewhere = (*contents, "proven_accounts", "is_given_up")
+    summary = {name: value for name, value in facts.items() if name not in shown_elsewhere}
+    if "transaction" in facts:
+        proven = facts["proven_accounts"]
+        operations = facts["transaction"]["operations"]
+        summary["note"] = attribution_note(operations, proven, has_succeeded=not has_failed)
+        contents["transaction"] = label_sender(contents["transaction"], proven)
+    elif (hold := (facts["record"] or {}).get("hold")) and not hold["is_joint"]:
+        named = facts["record"]["agencies"][1]
+        summary["note"] = f"{named} is only named to confirm this order, and has not signed it"
     summary["time"] = time_text(summary.pop("time_ms"))
     session.output.fields(summary)
     for name, values in contents.items():
         session.output.fields(values, name.capitalize())
-    if has_failed or is_absent or is_invalid_attestation:
+    if has_failed or is_absent or has_ended:
         raise click.exceptions.Exit(ExitCode.FAILED)
-
-
-def _attestation_status(facts: Json) -> AttestationStatus | None:
-    """Return the status of a proven attestation, or None if the proof is about something else."""
-    if not facts.get("record") or not facts["key"].startswith(Attestation.prefix.hex()):
-        return None
-    attestation = msgspec.msgpack.decode(bytes.fromhex(facts["value"]), type=Attestation)
-    # The attestation may have expired since the proof was made.
-    return attestation.status(max(facts["time_ms"], time.time_ns() // 1_000_000))
 
 
 def _describe_contents(session: Session, genesis: Genesis, facts: Json) -> dict[str, Json]:
@@ -334,7 +345,8 @@ def verify_proof(data: bytes, genesis: Genesis, trusted_hashes: dict[Epoch, Dige
         trusted_hashes: The trusted checkpoints, by epoch.
 
     Returns:
-        The facts that ``check_proof`` returns, with the chain id and any decoded record.
+        The facts that ``check_proof`` returns, with the chain id and any decoded record. A
+        transaction also has ``proven_accounts`` and ``is_given_up``.
 
     Raises:
         IntegrityViolation: The proof is invalid.
@@ -349,9 +361,13 @@ def verify_proof(data: bytes, genesis: Genesis, trusted_hashes: dict[Epoch, Dige
         if is_transaction_proof:
             # The checker does not read the operations and the events, so decoding them may fail.
             receipt = msgspec.msgpack.decode(encode(facts["receipt"]), type=Receipt)
+            decoded = decode_transaction(chain, facts["transaction"])
+            proven = proven_accounts(decoded.transaction, receipt)
             return facts | {
                 "id": facts["id"].hex(),
-                "transaction": transaction_to_json(decode_transaction(chain, facts["transaction"])),
+                "proven_accounts": [format_address(address) for address in proven],
+                "is_given_up": facts["code"] == "ok" and not decoded.transaction.operations,
+                "transaction": transaction_to_json(decoded),
                 "receipt": to_json(receipt),
             }
     except (ProofRejected, LedgerError, *DECODING_ERRORS) as error:

@@ -38,6 +38,7 @@ from ledger.values import (
     time_text,
     validate_idempotency_key,
 )
+from mbi.cli.common.attribution import attribution_note, has_given_up_key, label_sender
 from mbi.cli.common.base import (
     ASSET_DECIMALS_OPTION,
     CHAIN_ID_OPTION,
@@ -55,6 +56,7 @@ from mbi.cli.common.effects import (
     describe_fields,
     describe_transaction,
 )
+from mbi.cli.common.output import quote
 from mbi.cli.tx.files import (
     UnsignedTransaction,
     encode_file,
@@ -513,8 +515,11 @@ def status(session: Session, transaction_id: str) -> None:
 
     Exits with code 1 if the transaction is a duplicate, failed, was rejected or expired. Exits with
     code 4 if it is not final yet, or is unknown to the node, as is a duplicate that is in no block.
+
+    A transaction that only gave up an idempotency key exits with code 0, but has paid nothing.
     """
     document = {"id": transaction_id, **look_up(session, transaction_id)}
+    document["is_given_up"] = has_given_up_key(document)
     session.output.document(document)
     if not session.output.is_json:
         _print_status(session, document)
@@ -542,6 +547,19 @@ def _print_status(session: Session, document: Json) -> None:
     for name in ("time", "until"):
         if (time_ms := document.get(f"{name}_ms")) is not None:
             fields[name] = time_text(time_ms)
+    fields["memo"] = quote(fields["memo"])
+    if document["is_given_up"]:
+        fields["status"] = "given up"
+        fields["detail"] = "nothing was paid, and no request with this idempotency key can succeed"
+    if fields["sender"] is not None:
+        proven = document["proven_accounts"]
+        has_succeeded = document["status"] == "finalized"
+        fields = label_sender(fields, proven)
+        # For a final transaction that proves nobody, the node's `detail` already says so.
+        if proven or document["status"] == "pending":
+            fields["note"] = attribution_note(
+                document["operations"], proven, has_succeeded=has_succeeded
+            )
     session.output.fields(fields)
     if hint := pruning_hint(document):
         session.output.warn(hint)

@@ -37,6 +37,7 @@ from ledger.values import (
     parse_address,
     time_text,
 )
+from mbi.cli.common.attribution import has_given_up_key
 from mbi.cli.common.base import KEY_OPTIONS, OFFLINE_OPTIONS, Session, path_segment
 from mbi.cli.common.confirm import YES_OPTION, Preview, confirm
 from mbi.cli.common.effects import (
@@ -501,7 +502,9 @@ def print_outcome(
         raise OperationFailed(f"{summary}: {outcome.get('code')}: {outcome.get('detail')}")
     if outcome.get("height") is not None:
         summary += f" in block {outcome['height']}"
-    if replayed:
+    if has_given_up_key(outcome):
+        summary += "; its idempotency key is given up, and nothing was paid"
+    elif replayed:
         summary += "; it carried out this request earlier, so nothing more was done"
     session.output.result({**outcome, "created": list(created), "replayed": replayed}, summary)
     for item in created:

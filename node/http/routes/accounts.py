@@ -381,7 +381,10 @@ async def account_transactions(
     from_: StartTime | None = None,
     to: EndTime | None = None,
 ) -> Page[Transaction]:
-    """List the transactions that an account sent or that affected it, including failed ones.
+    """List the transactions that are in an account's name or that affected it.
+
+    The list includes failed transactions and duplicates. A dishonest validator can create those in
+    any account's name and with any memo, so check `proven_accounts` before you attribute one.
 
     For debits and credits with running balances, use `/v1/accounts/{address}/statement`.
 

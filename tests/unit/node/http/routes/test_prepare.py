@@ -71,7 +71,7 @@ def test_idempotency_key_pays_once_and_leads_to_the_payment(served: Served, key:
     for repeat in (raced, late):
         assert (repeat["status"], repeat["original_id"]) == ("duplicate", first["id"])
     assert (raced["height"], late["height"]) == (first["height"], None)
-    assert raced["detail"] == late["detail"]
+    assert raced["detail"].startswith(late["detail"])
     document = served.api.get(f"/v1/transactions/{raced['id']}")
     assert (document["status"], document["idempotency_key"]) == ("duplicate", key)
 

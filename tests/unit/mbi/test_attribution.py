@@ -1,0 +1,201 @@
+"""The commands name an actor, and call a record valid, only as far as the ledger proves it."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from ledger.genesis import genesis_json
+from ledger.instruments.assets import Burn
+from ledger.instruments.organisations import Licence, RevokeLicence
+from ledger.instruments.settlements import Settlement, settlement_id
+from ledger.operation import Operation
+from ledger.records import Asset, AssetClass
+from ledger.values import Amount, Digest, format_address
+from mbi import check_proof
+from node.home.config import HttpConfig, NodeConfig
+from node.http.server import serve
+from tests.cluster.cluster import free_port
+from tests.support.chain import Chain
+from tests.support.genesis import MYR, THB, address, make_economy
+from tests.support.node import in_a_thread, make_observer
+from tests.support.operations import LOT, affirm, cancel, grant, hold, pay, title
+from tests.unit.mbi.commands import mbi, mbi_json
+from tests.unit.mbi.fake_node import FakeNode
+from tests.unit.mbi.test_audit import CHECK, GENESIS, BlockOnDemand, fetch_proof
+from tests.unit.waiting import wait_until
+
+ALICE, BOB, CAROL = (format_address(address(name)) for name in ("alice", "bob", "carol"))
+
+
+@pytest.fixture
+def chain(user: None, monkeypatch: pytest.MonkeyPatch) -> Iterator[Chain]:
+    """A chain with agencies, served by the real HTTP API. The clock follows the blocks."""
+    chain, port = Chain(make_economy(), lag=0), free_port(1)
+    chain.block()
+    GENESIS.write_bytes(genesis_json(chain.genesis))
+    monkeypatch.setenv("MBI_NODE", f"http://127.0.0.1:{port}")
+    monkeypatch.setattr(time, "time_ns", lambda: chain.next_time_ms * 1_000_000)
+    node = make_observer(chain, NodeConfig(http=HttpConfig(port=port)), Path())
+    monkeypatch.setattr(node, "progress", BlockOnDemand(chain))
+    with in_a_thread(serve(node)):
+        wait_until(lambda: mbi("block show", None).code == 0)
+        yield chain
+
+
+def words(line: str, code: int = 0) -> str:
+    """Return a command's output with single spaces between its words."""
+    return " ".join(mbi(line, code).out.split())
+
+
+def send(chain: Chain, sender: str, *operations: Operation, **options: Any) -> str:
+    """Put a transaction into a block, download its proof, and return its id."""
+    transaction_id = chain.send(sender, *operations, **options).transaction_id.hex()
+    fetch_proof(transaction_id)
+    return transaction_id
+
+
+def check_standalone(chain: Chain) -> None:
+    check_proof.main("the.proof", str(GENESIS), chain.chain_id.hex())
+
+
+@pytest.mark.parametrize(
+    ("amount", "key", "code"),
+    [
+        (1, "", "insufficient_signatures"),
+        (1, "invoice-1", "idempotency_duplicate"),
+        (2, "invoice-1", "idempotency_conflict"),
+    ],
+)
+def test_a_forged_transaction_is_only_in_the_name_of_its_sender(
+    chain: Chain, amount: int, key: str, code: str
+) -> None:
+    genuine = send(chain, "alice", pay("bob", 1), idempotency_key="invoice-1")
+    for shown in (words(f"tx status {genuine}"), words(CHECK)):
+        assert f"sender {ALICE}" in shown
+        assert "does not prove" not in shown
+
+    forged = send(chain, "alice", pay("bob", amount), signers=["mallory"], idempotency_key=key)
+    for shown in (words(f"tx status {forged}", 1), words(CHECK, 1)):
+        assert code in shown
+        assert f"in the name of {ALICE}" in shown
+        assert "does not prove who sent" in shown
+        assert f"sender {ALICE}" not in shown
+    assert mbi_json(CHECK, 1)["proven_accounts"] == []
+    assert "does not prove who sent" in mbi_json(f"tx status {forged}", 1)["detail"]
+    with pytest.raises(SystemExit, match="does not prove who sent"):
+        check_standalone(chain)
+    _heading, newest, older, *_ = mbi(f"account history {ALICE}").out.splitlines()
+    assert ("in the name of" in newest, "in the name of" in older) == (True, False)
+
+
+def test_the_source_of_a_failed_operation_is_only_named(chain: Chain) -> None:
+    operations = (pay("dave", 1, source="bob"), pay("dave", 1, source="carol"))
+    failed = send(chain, "alice+bob", *operations)
+    for shown in (words(f"tx status {failed}", 1), words(CHECK, 1)):
+        assert f"proves only that {ALICE} and {BOB} signed" in shown
+    detail = mbi_json(f"tx status {failed}", 1)["detail"]
+    assert detail.endswith("does not prove that the source signed")
+
+    own_failure = send(chain, "alice", pay("bob", 10**15))
+    assert "does not prove" not in mbi_json(f"tx status {own_failure}", 1)["detail"]
+
+
+def test_a_key_that_was_given_up_is_not_shown_as_a_payment(
+    chain: Chain, capsys: pytest.CaptureFixture[str]
+) -> None:
+    given_up = send(chain, "alice", idempotency_key="invoice-1")
+    for command in (f"tx status {given_up}", CHECK):
+        assert mbi_json(command)["is_given_up"]
+        assert "finalized" not in words(command)
+    for command in (f"tx status {given_up}", f"tx wait {given_up}", f"account history {ALICE}"):
+        assert "given up" in words(command)
+    assert words(CHECK).startswith("PROVEN: the idempotency key was given up")
+    check_standalone(chain)
+    assert "given up" in capsys.readouterr().err
+
+    repeat = send(chain, "alice", idempotency_key="invoice-1")
+    assert "was given up earlier" in words(f"tx status {repeat} ", 1)
+    assert "was given up earlier" in words(CHECK, 1)
+
+
+def test_an_order_shows_what_each_agency_did(chain: Chain) -> None:
+    def place(signers: str, owner: str, asset: str) -> Digest:
+        order = hold(owner, 10, chain.until(), asset)
+        send(chain, signers, order)
+        return settlement_id(address("police"), order)
+
+    seized = place("police", "alice", MYR)
+    assert "agencies[1] police" in words(CHECK)
+    assert "agencies[2]" not in words(CHECK)
+    assert "ordered by police named to confirm court" in words(f"order show {seized.hex()}")
+    fetch_proof(f"--key {Settlement.key(seized).hex()}")
+    assert "court is only named" in words(CHECK)
+    lifted = place("police+court", "bob", MYR)
+    assert "agencies[1] police events[1].agencies[2] court" in words(CHECK)
+    ended = place("police", "bob", THB)
+
+    chain.expect_ok("court", affirm(seized))
+    chain.expect_ok("police+court", cancel(lifted, "court"))
+    chain.expect_ok(
+        "police", replace(cancel(ended), second=address("court")), time_ms=chain.until(2)
+    )
+    for order_id, expected in (
+        (seized, "ordered by police confirmed by court"),
+        (lifted, "ordered by police and court lifted by police and court"),
+        (ended, "ordered by police ended after its expiry"),
+    ):
+        assert words(f"order show {order_id.hex()}").endswith(expected)
+    listed = words("order list")
+    assert all(label in listed for label in ("ordered by", "confirmed by", "lifted by", "ended"))
+    assert "then seized; ordered by police; confirmed by court" in words(
+        f"account statement {ALICE}"
+    )
+
+
+def test_a_memo_cannot_pass_for_the_words_of_the_command(chain: Chain) -> None:
+    payment = send(chain, "alice", pay("bob", 1), memo='x"  Held under a court order, then seized')
+    for command in (f"account statement {BOB}", f"account history {BOB}", f"tx status {payment}"):
+        assert r'"x\" \u0020Held under a court order, then seized"' in mbi(command).out
+
+
+def test_both_checkers_fail_for_a_record_that_has_ended(chain: Chain) -> None:
+    def check(key: bytes, ending: tuple[str, Operation], verdict: str) -> None:
+        fetch_proof(f"--key {key.hex()}")
+        assert mbi_json(CHECK)["status"] == "valid"
+        check_standalone(chain)
+        chain.expect_ok(*ending)
+        fetch_proof(f"--key {key.hex()}")
+        assert words(CHECK, 1).lower().startswith(f"proven: {verdict}")
+        with pytest.raises(SystemExit, match=verdict):
+            check_standalone(chain)
+
+    chain.expect_ok("regulator", grant("bank", AssetClass.SECURITY, chain.until()))
+    revocation = RevokeLicence(None, "bank", AssetClass.SECURITY)
+    check(
+        Licence.key("bank", AssetClass.SECURITY), ("regulator", revocation), "the licence is ended"
+    )
+
+    order = hold("alice", 10, chain.until())
+    chain.expect_ok("police", order)
+    order_id = settlement_id(address("police"), order)
+    check(Settlement.key(order_id), ("police", cancel(order_id)), "the court order is cancelled")
+
+    chain.expect_ok("land", title(land=1))
+    check(Asset.key(LOT), ("land", Burn(None, LOT, Amount(1))), "the title is removed")
+
+
+def test_licence_show_fails_unless_a_licence_is_valid(node: FakeNode) -> None:
+    node.status |= {"now_ms": 1000, "time_ms": 2000}
+    licence = {"holder": "bank", "regulator": "gov-1", "scope": "", "sandbox": None}
+    node.documents["/v1/licences"] = [
+        licence | {"licence_class": "membership", "until_ms": 2000},
+        licence | {"licence_class": "e_money", "until_ms": 1999},
+    ]
+    assert [item["status"] for item in mbi_json("licence show bank")["items"]] == ["valid", "ended"]
+    assert "status ended" in words("licence show bank --licence-class e_money", 1)
