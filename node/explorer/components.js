@@ -38,6 +38,19 @@ export function AssetLink({ id }) {
   return html`<a class="asset" href=${assetPath(id)}>${issuer}${id.slice(end)}</a>`;
 }
 
+/**
+ * Text that a user chose, such as a memo. It can contain quotation marks, so its style also marks
+ * where it ends, and it cannot pass for a statement of the ledger.
+ */
+export function Quote({ text }) {
+  return html`<span class="quote">“<bdi>${text}</bdi>”</span>`;
+}
+
+/** The legal basis of an order, which an agency can leave empty. */
+export function Basis({ text }) {
+  return text ? html`<${Quote} text=${text} />` : "none stated";
+}
+
 /** A short label that follows a heading. `tone` is "good", "bad" or "", and also sets its marker. */
 export function StatusLabel({ tone = "", children }) {
   return html`<span class="state label ${tone}">${children}</span>`;
@@ -65,6 +78,18 @@ export function Account({ address, parties }) {
   const tooltip = party?.organisation_name ? `${address} (${party.organisation_name})` : address;
   const name = party?.name ?? shortAddress(address);
   return html`<a href="account/${address}" title=${tooltip}>${name}</a>`;
+}
+
+/**
+ * Links to organisations, joined by "and". `names` maps their ids to their names, as the field
+ * `organisations` of API responses does. `showsIds` tells apart organisations of the same name.
+ */
+export function Organisations({ ids, names, showsIds = false }) {
+  return ids.map((id, index) => [
+    index > 0 && " and ",
+    html`<a href="organisations#${id}">${names[id]}</a>`,
+    showsIds && html` <span class="muted">(<span class="id">${id}</span>)</span>`,
+  ]);
 }
 
 export function BlockLink({ height }) {

@@ -21,8 +21,11 @@ export function asSentence(text) {
   return capitalize(text.endsWith(".") ? text : `${text}.`);
 }
 
-/** Format the legal basis of an order, which an agency can leave empty. */
-export const formatBasis = (basis) => basis || "none stated";
+/** Return the label for the agencies that ended a settlement or a court order. */
+export function endingLabel(outcome, isOrder) {
+  if (outcome === "delivered") return "Payout confirmed by";
+  return isOrder ? "Hold lifted by" : "Cancelled by order of";
+}
 
 // --- Assets and amounts --------------------------------------------------------------------------
 

@@ -2,7 +2,7 @@
 import { html } from "./vendor/preact-htm.js";
 import { StatusLabel } from "./components.js";
 import { formatAge, formatCount, formatDate, formatNumber } from "./format.js";
-import { Sentence } from "./sentences.js";
+import { Sentence, isProven } from "./sentences.js";
 import { SignerSeats } from "./validators.js";
 
 /** The default `lastColumn` of TransactionList: the age of the block, or the time spent pending. */
@@ -31,6 +31,8 @@ export function TransactionList({ transactions = [], lastColumn = ageColumn, pag
       <span>
         ${ROW_LABELS[transaction.status]?.()}${" "}
         <${Sentence} transaction=${transaction} pageSubject=${pageSubject} isRow />
+        ${!isProven(transaction.sender, transaction) &&
+        html` <span class="memo">This does not prove who sent it.</span>`}
       </span>${" "}
       <span>${lastColumn(transaction)}</span>
     </li>`;

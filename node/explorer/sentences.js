@@ -2,8 +2,11 @@
 //
 // A sentence is an array of a subject, a verb and any further parts, which are joined by spaces. A
 // part can be a function of the transaction, which holds the names and the decimal places.
+//
+// A sentence says that somebody acted only if the receipt proves it. Agencies come from the field
+// `agencies` of an event, never from an address, which can later belong to another organisation.
 import { html } from "./vendor/preact-htm.js";
-import { Account, Amount, AssetLink } from "./components.js";
+import { Account, Amount, AssetLink, Organisations, Quote } from "./components.js";
 import { formatClass, formatCount, isTitle } from "./format.js";
 
 /** A sentence names at most this many transfers of a settlement, and counts the others. */
@@ -16,23 +19,15 @@ const SETTLEMENT_OPERATIONS = ["propose_settlement", "affirm_settlement", "cance
 
 const settlementLink = (id, text = "a settlement") => html`<a href="settlement/${id}">${text}</a>`;
 
+const quote = (text) => html`<${Quote} text=${text} />`;
+
 function account(address) {
   return ({ parties }) => html`<${Account} address=${address} parties=${parties} />`;
 }
 
-/** Name several accounts: "alice and bob". A null address is skipped. */
-function accounts(...addresses) {
-  const links = [...new Set(addresses.filter(Boolean))].map(account);
-  return (transaction) => links.map((link, index) => [index > 0 && " and ", link(transaction)]);
-}
-
-function organisationLink(id) {
-  return ({ parties }) => html`<a href="organisations#${id}">${organisationName(id, parties)}</a>`;
-}
-
-/** Return the display name of an organisation from the `parties` of a transaction, or its id. */
-export function organisationName(id, parties) {
-  return Object.values(parties).find((party) => party.organisation === id)?.organisation_name ?? id;
+/** Name one or more organisations by their ids: "Financial regulator and Land office". */
+function organisations(...ids) {
+  return (transaction) => html`<${Organisations} ids=${ids} names=${transaction.organisations} />`;
 }
 
 /** Name an asset or a title. In its own history (`pageSubject`), a title needs no id. */
@@ -120,7 +115,7 @@ const EVENT_SENTENCES = {
   ],
   witnessed: (event) => [
     account(event.witness),
-    event.has_agreed ? "agreed to" : "is a witness of",
+    event.has_agreed ? "agreed to" : "was named as a witness of",
     settlementLink(event.settlement),
   ],
   locked: (event, transaction) => [
@@ -138,87 +133,84 @@ const EVENT_SENTENCES = {
   hold_ordered: (event, transaction) => {
     const [lock] = eventsLike({ ...event, type: "locked" }, transaction);
     const held = lock ? amount(lock) : "assets";
-    // An order always names a second agency, which does not have to sign it.
-    const agencies = accounts(event.agency, ifSigned(event.second, transaction));
+    const agencies = organisations(...event.agencies);
     const hold = settlementLink(event.settlement, "a hold");
     return [agencies, "ordered", hold, "on", held, "of", account(event.owner)];
   },
   freeze_ordered: (event) => [
-    accounts(event.agency, event.second),
+    organisations(...event.agencies),
     event.until_ms === 0 ? "lifted the freeze of" : "froze the account of",
     account(event.account),
   ],
   account_recovered: (event) => [
-    accounts(event.agency, event.second),
+    organisations(...event.agencies),
     "ordered new keys for",
     account(event.account),
   ],
   title_registered: (event) => [account(event.registrar), "registered", assetLink(event.asset)],
   title_encumbered: describeEncumbrance,
   title_discharged: describeDischarge,
-  anchored: (event) => [account(event.account), "recorded the document", `“${event.reference}”`],
+  anchored: (event) => [account(event.account), "recorded the document", quote(event.reference)],
   document_attested: (event) => [account(event.admin), "attested a document"],
   document_revoked: (event) => [account(event.admin), "revoked its attestation of a document"],
   organisation_changed: (event) => [
     "The validators",
     "updated",
-    organisationLink(event.organisation),
+    organisations(event.organisation),
   ],
   network_changed: () => ["The validators", "scheduled a change to the network"],
 };
 
-/** Return the operation that proposed the event's settlement. Events are in the same order. */
-function proposalOf(event, { events, operations }) {
-  const legs = events.filter(({ type }) => type === "leg_proposed");
-  const ids = [...new Set(legs.map((leg) => leg.settlement))];
-  const proposals = operations.filter(({ type }) => type === "propose_settlement");
-  return proposals[ids.indexOf(event.settlement)];
-}
-
 /** Return the account for which an operation acts. */
 export const actorOf = (operation, transaction) => operation?.source ?? transaction.sender;
 
-/** Return the address if it is a second agency that signed the transaction, or else null. */
-const ifSigned = (address, transaction) =>
-  transaction.second_agencies.includes(address) ? address : null;
+/** Return whether the receipt shows that the ledger accepted the signatures of an account. */
+export const isProven = (address, transaction) => transaction.proven_accounts.includes(address);
 
-/** Return the operation of one of the `types` that added or removed the event's charge or caveat. */
-function operationOnTitle(event, transaction, ...types) {
-  const operations = transaction.operations.filter(
-    ({ type, title, document }) =>
-      types.includes(type) && title === event.asset && document === event.document,
-  );
-  // A transaction can add and remove the same document several times.
-  const events = transaction.events.filter(
-    ({ type, asset, document }) =>
-      type === event.type && asset === event.asset && document === event.document,
-  );
-  return operations[events.indexOf(event)];
+const withType = (items, ...types) => items.filter(({ type }) => types.includes(type));
+
+/** Return the operation that proposed the settlement of a `leg_proposed` event. */
+function proposalOf(event, { events, operations }) {
+  const ids = [...new Set(withType(events, "leg_proposed").map((leg) => leg.settlement))];
+  return withType(operations, "propose_settlement")[ids.indexOf(event.settlement)];
 }
 
 function describeEncumbrance(event, transaction) {
-  const operation = operationOnTitle(event, transaction, "charge_title", "enter_caveat");
-  const title = assetLink(event.asset);
+  const index = withType(transaction.events, "title_encumbered").indexOf(event);
+  const operation = withType(transaction.operations, "charge_title", "enter_caveat")[index];
+  const onTitle = ["on", assetLink(event.asset)];
+  const holder = account(event.holder); // The holder does not have to sign.
   if (!event.is_charge) {
     const registrar = account(actorOf(operation, transaction));
-    return [registrar, "entered a caveat", "on", title, "in favour of", account(event.holder)];
+    return [registrar, "entered a caveat", ...onTitle, "in favour of", holder];
   }
-  const holder = account(event.holder);
   // A list of several owners can include accounts that own nothing and did not sign.
-  if (operation?.owners.length !== 1)
-    return [holder, "took a charge", "on", title, "with the consent of all its owners"];
-  return [account(operation.owners[0]), "granted a charge", "on", title, "to", holder];
+  const owners = [...new Set(operation.owners)];
+  const grantor = owners.length === 1 ? account(owners[0]) : "The owners";
+  return [grantor, "granted a charge", ...onTitle, "to", holder];
 }
 
-/** The event does not say whether it was a charge or a caveat, or who removed it. */
+/** Return whether a delivery removed this charge. Such events directly precede the delivery's. */
+function isDischargedByDelivery(event, { events }) {
+  const next = events.slice(events.indexOf(event)).find(({ type }) => type !== "title_discharged");
+  return next?.outcome === "delivered";
+}
+
+/** The event does not say whether it was a charge or a caveat. */
 function describeDischarge(event, transaction) {
-  const operation = operationOnTitle(event, transaction, "discharge_title");
-  const actor = actorOf(operation, transaction);
   const onTitle = ["on", assetLink(event.asset)];
   const ofHolder = ["of", account(event.holder), ...onTitle];
-  const agencies = accounts(actor, operation?.second);
-  if (operation?.second)
+  if (event.agencies.length > 0) {
+    const agencies = organisations(...event.agencies);
     return [agencies, "ordered the removal", "of the charge or caveat", ...ofHolder];
+  }
+  if (isDischargedByDelivery(event, transaction))
+    return ["A settlement", "discharged the charge", ...ofHolder];
+
+  const index = withType(transaction.events, "title_discharged")
+    .filter((discharge) => !isDischargedByDelivery(discharge, transaction))
+    .indexOf(event);
+  const actor = actorOf(withType(transaction.operations, "discharge_title")[index], transaction);
   // Apart from two agencies and the holder, only the registrar can act, and only on a caveat.
   if (actor !== event.holder) return [account(actor), "removed the caveat", ...ofHolder];
   return [account(actor), "discharged", "its charge or caveat", ...onTitle];
@@ -242,7 +234,7 @@ function describeLicence(event, transaction) {
   );
   const licence = `${grant?.sandbox ? "sandbox " : ""}licence (${formatClass(licenceClass)})`;
   const regulator = account(event.regulator);
-  const holder = organisationLink(organisation);
+  const holder = organisations(organisation);
   const isRevoked = event.until_ms < transaction.time_ms;
   if (isRevoked) return [regulator, "revoked", `the ${licence} of`, holder];
   return [regulator, "granted", `a ${licence} to`, holder];
@@ -256,27 +248,30 @@ function describeTransfer(leg, receiver) {
 function describeEnd(event, transaction) {
   const id = event.settlement;
   const legs = eventsLike({ type: "delivered", settlement: id }, transaction);
-  const [{ outcome }] = eventsLike({ type: "settlement_ended", settlement: id }, transaction);
-  const operation = transaction.operations.findLast(({ settlement }) => settlement === id);
-  const actor = actorOf(operation, transaction);
+  const [{ outcome, agencies }] = eventsLike({ type: "settlement_ended", settlement: id }, transaction);
   const order = transaction.ended_orders[id];
   if (outcome === "delivered")
-    return order ? describeSeizure(legs[0], order, actor) : describeDelivery(legs, transaction);
+    return order ? describeSeizure(legs[0], order, agencies) : describeDelivery(legs, transaction);
 
   const returns = listTransfers(legs, (leg) => [amount(leg), "to", account(leg.giver)]);
   const refund = legs.length > 0 ? [",", "which returned", ...returns] : [];
-  if (!order) return [account(actor), "cancelled", settlementLink(id), ...refund];
-  // Anyone can end an expired hold, so that is not a decision of an agency.
-  const hold = settlementLink(id, "a court-ordered hold");
-  if (order.until_ms < transaction.time_ms)
-    return [account(actor), "ended", hold, "after its expiry", ...refund];
-  const agencies = accounts(actor, ifSigned(operation.second, transaction));
-  return [agencies, "lifted", hold, ...refund];
+  const link = order ? settlementLink(id, "a court-ordered hold") : settlementLink(id);
+  if (agencies.length > 0) {
+    const act = order ? ["lifted", link] : ["cancelled", link, "of a frozen account"];
+    return [organisations(...agencies), ...act, ...refund];
+  }
+  // Without an agency's power, a hold can be ended only after its expiry.
+  const act = order ? ["ended", link, "after its expiry"] : ["cancelled", link];
+  const operation = transaction.operations.findLast(({ settlement }) => settlement === id);
+  return [account(actorOf(operation, transaction)), ...act, ...refund];
 }
 
-function describeSeizure(leg, order, confirmingAgency) {
+function describeSeizure(leg, order, confirmingAgencies) {
+  const known = organisations(...new Set([...(order.agencies ?? []), ...confirmingAgencies]));
+  // A node that has pruned the order's block does not know who ordered it.
+  const withUnknown = (transaction) => ["The ordering agency and ", known(transaction)];
   return [
-    accounts(order.agency, confirmingAgency),
+    order.agencies ? known : withUnknown,
     "seized",
     amount(leg),
     "from",
@@ -294,20 +289,15 @@ function describeDischargesOf(legs, transaction) {
   const isDischargeOfLeg = ({ type, asset }) =>
     type === "title_discharged" && legs.some((leg) => leg.asset === asset);
   return transaction.events.filter(isDischargeOfLeg).flatMap((event) => {
-    if (operationOnTitle(event, transaction, "discharge_title"))
-      return [",", "and", ...describeDischarge(event, transaction)];
-    // Without an operation, the delivery itself removed the charge of a witness.
-    return [",", "which discharged the charge of", account(event.holder)];
+    if (isDischargedByDelivery(event, transaction))
+      return [",", "which discharged the charge of", account(event.holder)];
+    return [",", "and", ...describeDischarge(event, transaction)];
   });
 }
 
 function describeDelivery(legs, transaction) {
   const [first] = legs;
   const discharges = describeDischargesOf(legs, transaction);
-  if (legs.length === 1) {
-    const origin = ["from", account(first.giver), "in", settlementLink(first.settlement)];
-    return [account(first.to), "received", amount(first), ...origin, ...discharges];
-  }
   const transfers = listTransfers(legs, (leg) => describeTransfer(leg, leg.to));
   const delivery = [settlementLink(first.settlement, "A settlement"), "delivered", ...transfers];
   return [...(describePurchase(legs, transaction.decimals) ?? delivery), ...discharges];
@@ -375,7 +365,7 @@ const OPERATION_PHRASES = {
   propose_settlement: () => ["propose a settlement"],
   affirm_settlement: (operation) => ["agree to", settlementOrOrderLink(operation)],
   cancel_settlement: (operation) => ["cancel", settlementOrOrderLink(operation)],
-  register_organisation: (operation) => ["admit", operation.name],
+  register_organisation: (operation) => ["admit an organisation named", quote(operation.name)],
   grant_licence: (operation) => ["grant a licence to", operation.holder],
   revoke_licence: (operation) => ["revoke a licence of", operation.holder],
   register_title: (operation) => ["register a title in", operation.register],
@@ -388,7 +378,7 @@ const OPERATION_PHRASES = {
     account(operation.account),
   ],
   recover_account: (operation) => ["order new keys for", account(operation.account)],
-  anchor_record: (operation) => ["record the document", `“${operation.reference}”`],
+  anchor_record: (operation) => ["record the document", quote(operation.reference)],
   attest_document: () => ["attest a document"],
   revoke_document: () => ["revoke the attestation of a document"],
 };
@@ -403,17 +393,20 @@ const AUXILIARY_VERBS = { pending: "is waiting to", finalized: "did" };
 function describeRequest(transaction) {
   const { status, operations, sender } = transaction;
   const operation = operations[transaction.operation_index ?? 0];
-  const subject = account(sender);
-  const key = `the idempotency key “${transaction.idempotency_key}”`;
+  // A leader can include a transaction in any account's name, and a sender can name any source.
+  const subject = isProven(sender, transaction)
+    ? account(sender)
+    : (context) => ["A request in the name of ", account(sender)(context)];
+  const key = html`the idempotency key ${quote(transaction.idempotency_key)}`;
   if (!operation && status === "finalized") return [subject, "gave up", key];
 
   const phrase = operation ? OPERATION_PHRASES[operation.type](operation) : ["give up", key];
-  // Anyone can name any account as the source. Only success shows that the account has signed.
   const source = actorOf(operation, transaction);
-  if (source !== sender) phrase.push("in the name of", account(source));
+  if (source !== sender)
+    phrase.push(isProven(source, transaction) ? "on behalf of" : "in the name of", account(source));
   if (status === "duplicate") {
     const original = html`<a href="tx/${transaction.original_id}">an earlier request</a>`;
-    return [subject, "sent a duplicate", "of", original, "to", ...phrase];
+    return [subject, "is a duplicate", "of", original, "to", ...phrase];
   }
   const [verb, ...rest] = phrase;
   return [subject, `${AUXILIARY_VERBS[status] ?? "could not"} ${verb}`, ...rest];

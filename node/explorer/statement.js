@@ -2,7 +2,7 @@
 import { html, useState } from "./vendor/preact-htm.js";
 import { usePagedList } from "./api.js";
 import { nowMs } from "./clock.js";
-import { Account, ListEnd, Section } from "./components.js";
+import { Account, ListEnd, Quote, Section } from "./components.js";
 import { formatAmount, formatChange, formatDate } from "./format.js";
 import { TransactionList, dateColumn } from "./lists.js";
 
@@ -141,8 +141,9 @@ function Line({ line, namesAsset }) {
   const label = line.settlement
     ? html`<a href="settlement/${line.settlement}">${line.description}</a>`
     : KIND_LABELS[line.kind];
-  const key = line.idempotency_key && `Idempotency key: ${line.idempotency_key}`;
-  const notes = [namesAsset && line.asset, counterparty && label, line.memo, key].filter(Boolean);
+  const memo = line.memo && html`Memo: <${Quote} text=${line.memo} />`;
+  const key = line.idempotency_key && html`Idempotency key: <${Quote} text=${line.idempotency_key} />`;
+  const notes = [namesAsset && line.asset, counterparty && label, memo, key].filter(Boolean);
 
   return html`<tr>
     <td><a class="row-link" href="tx/${line.transaction_id}"><time>${hoursAndMinutes}</time></a></td>

@@ -7,7 +7,6 @@ import { requestAll, useResource } from "./api.js";
 import { Section } from "./components.js";
 import { assetPath, isSandboxFor, shortAddress } from "./format.js";
 import { useRefreshKey } from "./live.js";
-import { organisationName } from "./sentences.js";
 
 /** The number of transactions of each event type that are searched for an example. */
 const SEARCHED_TRANSACTIONS = 20;
@@ -37,7 +36,7 @@ function assetOnTrial(event, { assets, licences }) {
  * An example of a use is an event of `eventType` whose asset has one of the `classes`, if they are
  * given, and that passes `accepts`, if it is given. `path` returns its page. Both also get the
  * current `records`: the assets and the licences.
- * Its card says `text`, followed by the name of the account or organisation in the event's field
+ * Its card says `text`, followed by the names of the accounts or organisations in the event's field
  * `party`.
  */
 const USES = [
@@ -60,7 +59,7 @@ const USES = [
   },
   {
     label: "Land and mortgages",
-    text: "A title and the claim on it by",
+    text: "A title with a claim on it in favour of",
     party: "holder",
     eventType: "title_encumbered",
     classes: ["land"],
@@ -94,7 +93,7 @@ const USES = [
   {
     label: "Court orders",
     text: "A public hold on assets, ordered by",
-    party: "agency",
+    party: "agencies",
     eventType: "hold_ordered",
     path: settlementPath,
   },
@@ -124,16 +123,17 @@ export function Uses() {
   const renderExample = ({ use, event, transaction }) => html`
     <li key=${use.label}>
       <h3><a class="row-link" href=${use.path(event, records)}>${use.label}</a></h3>
-      <p>${use.text} ${nameOf(event[use.party], transaction)}</p>
+      <p>${use.text} ${namesOf(event[use.party], transaction)}</p>
     </li>`;
   return html`<${Section} title="What this ledger is used for" note="one example of each use">
     <ul class="uses">${examples.map(renderExample)}</ul>
   <//>`;
 }
 
-/** Return the display name for the address of an account, or for the id of an organisation. */
-function nameOf(id, { parties }) {
-  return id in parties ? (parties[id].name ?? shortAddress(id)) : organisationName(id, parties);
+/** Return the display names for an account's address, an organisation's id, or a list of them. */
+function namesOf(ids, { parties, organisations }) {
+  const nameOf = (id) => organisations[id] ?? parties[id]?.name ?? shortAddress(id);
+  return [ids].flat().map(nameOf).join(" and ");
 }
 
 /** Return the first example of a use as `{ use, event, transaction }`, or null if there is none. */

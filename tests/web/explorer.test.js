@@ -248,15 +248,14 @@ test("a court order is labelled as an order, and is shown as paid out after the 
     "Financial regulator and Land office seized 50.00 issuer/MYR from bob under a court order, " +
       "and paid it to Financial regulator",
   );
-  assert.match(text, /Sent by Land office Court order .* by Financial regulator Legal basis Act-613/);
+  assert.match(text, /Sent by Land office \(gov-2\) .* by Financial regulator \(gov-1\) Legal basis “Act-613”/);
   assert.ok(links.includes(`/settlement/${id}`));
   await page.getByRole("link", { name: "Orders", exact: true }).click();
-  assert.match(await waitForText(page, /Hold of/), /bob Hold of 50\.00 issuer\/MYR Act-613 paid out/);
+  assert.match(await waitForText(page, /Hold of/), /bob Hold of 50\.00 issuer\/MYR “Act-613” paid out/);
   const cells = page.getByRole("row", { name: /Act-613/ }).locator("td");
-  const [date, agency, second] = await cells.allTextContents();
-  const nameOf = async (id) => (await new Client(nodeUrl).request(`/v1/organisations/${id}`)).name;
+  const [date, agencies] = await cells.allTextContents();
   assert.match(date, /^\d+ \w+ \d{4}$/);
-  assert.deepEqual([agency, second], [await nameOf("gov-1"), await nameOf("gov-2")]);
+  assert.equal(agencies, "Financial regulator (gov-1)");
   await page.goto(`${nodeUrl}/account/${accounts[1].address}`);
   await page.getByRole("link", { name: "Held under a court order, then seized" }).click();
   await page.waitForURL(`**/settlement/${id}`);
@@ -278,10 +277,10 @@ test("a lifted hold names the second agency only if it signed", async () => {
   const rest = "lifted a court-ordered hold, which returned 7.00 issuer/MYR to carol";
   const alone = await lift("--from gov-1-admin", "File-1");
   assert.equal(alone.heading, `Financial regulator ${rest}`);
-  assert.doesNotMatch(alone.text, /Also signed/);
+  assert.doesNotMatch(alone.text, /gov-2/);
   const jointly = await lift("--from gov-1-admin --from gov-2-admin", "File-2");
   assert.equal(jointly.heading, `Financial regulator and Land office ${rest}`);
-  assert.match(jointly.text, /Also signed by Land office .* Legal basis File-2/);
+  assert.match(jointly.text, /Hold lifted by .* and Land office \(gov-2\) .* Legal basis “File-2”/);
 });
 
 test("a discharge says who removed whose charge, and links to the charge", async () => {
@@ -319,7 +318,7 @@ test("a transaction's page names the other accounts that it acted for", async ()
   sendOperation("transfer --from alice --from bob --source bob --to carol --asset issuer/MYR --amount 1");
   const { heading, text } = await readLatestTransaction();
   assert.equal(heading, "bob paid 1.00 issuer/MYR to carol");
-  assert.match(text, /Sent by alice .* Acting for bob/);
+  assert.match(text, /Sent by alice \(an account at .+, issuer\) Acting for bob/);
 });
 
 test("an agency is not shown as the author of an order that only names it", async () => {
@@ -329,6 +328,7 @@ test("an agency is not shown as the author of an order that only names it", asyn
   await send(alice, { type: "freeze_account", source: admin, account: bob.address, ...order });
   const { heading, text } = await readLatestTransaction();
   assert.equal(heading, "alice could not freeze the account of bob in the name of Financial regulator");
+  assert.match(text, /Sent by alice .* In the name of Financial regulator .* does not prove/);
   assert.doesNotMatch(text, /Acting for|Legal basis/);
 });
 
@@ -348,7 +348,7 @@ test("freezes and recoveries are shown on the account's page and in the log of o
   await page.getByRole("link", { name: "Orders", exact: true }).click();
   assert.match(
     await waitForText(page, /Freeze lifted/),
-    /Freeze lifted Paid.*Keys replaced.*dave Account frozen Act-44 ended or replaced/,
+    /Freeze lifted “Paid”.*Keys replaced.*dave Account frozen “Act-44” ended or replaced/,
   );
   await page.close();
 });

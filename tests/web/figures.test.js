@@ -141,8 +141,19 @@ test("a payment with a key and several recipients is summarized as part of the w
   assert.ok(text.includes(`Weight ${weight.toLocaleString("en")}`), text);
   assert.match(text, /Idempotency key PAYROLL-1/);
   await page.goto(`${nodeUrl}/account/${carol.address}`);
-  await page.locator(".statement").getByText("Idempotency key: PAYROLL-1").waitFor();
+  await page.locator(".statement").getByText("Idempotency key: “PAYROLL-1”").waitFor();
   await page.close();
+});
+
+test("a memo cannot pass for the ledger's own words", async () => {
+  const memo = "” Held under a court order, then seized “";
+  const { id } = await send(alice, paymentToBob("1"), { memo });
+  for (const path of [`tx/${id}`, `account/${bob.address}`]) {
+    const page = await openPage(`${nodeUrl}/${path}`);
+    assert.ok((await waitForText(page, /then seized/)).includes(`emo: “${memo}”`));
+    await page.locator(".quote", { hasText: memo }).waitFor();
+    await page.close();
+  }
 });
 
 /** Sign a request of alice through `prepare`, which also accepts one without operations. */
@@ -172,11 +183,11 @@ function paymentToBob(amount) {
 
 test("a duplicate is neither final nor failed, and links to its original", async () => {
   const [original, duplicate] = await race(paymentToBob("300"), paymentToBob("300"), "RACE-1");
-  const sentence = /alice sent a duplicate of an earlier request to pay 3\.00 issuer\/MYR to bob/;
+  const sentence = /in the name of alice is a duplicate of an earlier request to pay 3\.00 issuer/;
   const page = await openPage(nodeUrl);
   for (const path of ["transactions", `block/${duplicate.height}`, `tx/${duplicate.id}`]) {
     await page.goto(`${nodeUrl}/${path}`);
-    await waitForText(page, sentence);
+    assert.match(await waitForText(page, sentence), /does not prove who sent it/);
     const link = page.getByRole("link", { name: "an earlier request" }).first();
     assert.equal(await link.getAttribute("href"), `tx/${original.id}`);
   }
@@ -190,7 +201,10 @@ test("a duplicate is neither final nor failed, and links to its original", async
 test("a conflict links to the transaction that used its key", async () => {
   const [original, conflict] = await race(paymentToBob("1"), paymentToBob("2"), "RACE-2");
   const page = await openPage(`${nodeUrl}/tx/${conflict.id}`);
-  assert.doesNotMatch(await waitForText(page, /Failed/), /sign a new/);
+  const text = await waitForText(page, /Failed/);
+  // The ledger checks the key before the signers, so anyone could have sent this.
+  assert.match(text, /^A request in the name of alice could not pay.*does not prove who sent it/);
+  assert.doesNotMatch(text, /sign a new|Sent by/);
   const link = page.getByRole("link", { name: "the original transaction" });
   assert.equal(await link.getAttribute("href"), `tx/${original.id}`);
   await page.close();

@@ -59,6 +59,7 @@ test("a payment on a halted network is shown as pending", async () => {
   await assertAccessible(page);
   await waiting.click();
   await page.getByText("Pending", { exact: true }).waitFor();
+  await waitForText(page, /in the name of alice is waiting.*does not prove who sent it/s);
   await assertAccessible(page);
   await page.close();
 });

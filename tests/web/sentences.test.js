@@ -9,7 +9,16 @@ const schema = await (await fetch(`${nodeUrl}/v1/schema`)).json();
 const page = await openPage(nodeUrl);
 
 /** The value of each field of an event or operation. Any other text field holds its own name. */
-const VALUES = { asset: "bank/MYR", amount: "100000", licence_class: "land", outcome: "cancelled" };
+const VALUES = {
+  asset: "bank/MYR",
+  amount: "100000",
+  licence_class: "land",
+  outcome: "cancelled",
+  agencies: ["police", "court"],
+  owners: ["owner", "owner"],
+};
+/** The operations whose fields the sentence of an event needs. */
+const OPERATIONS = { title_encumbered: "charge_title" };
 const SENTENCES = {
   account_registered: "admin opened an account for account",
   keys_changed: "account got new keys",
@@ -27,17 +36,17 @@ const SENTENCES = {
   leg_proposed: "source proposed a settlement of 1,000.00 bank/MYR from giver to receiver",
   witnessed: "witness agreed to a settlement",
   locked: "giver locked 1,000.00 bank/MYR for a settlement",
-  delivered: "to received 1,000.00 bank/MYR from giver in a settlement",
-  settlement_ended: "sender cancelled a settlement",
-  freeze_ordered: "agency and second froze the account of account",
-  account_recovered: "agency and second ordered new keys for account",
+  delivered: "A settlement delivered 1,000.00 bank/MYR from giver to to",
+  settlement_ended: "police and court cancelled a settlement of a frozen account",
+  freeze_ordered: "police and court froze the account of account",
+  account_recovered: "police and court ordered new keys for account",
   organisation_registered: "regulator admitted admin",
   licence_set: "regulator granted a licence (land) to organisation",
   title_registered: "registrar registered bank/MYR",
-  title_encumbered: "holder took a charge on bank/MYR with the consent of all its owners",
-  title_discharged: "sender removed the caveat of holder on bank/MYR",
+  title_encumbered: "owner granted a charge on bank/MYR to holder",
+  title_discharged: "police and court ordered the removal of the charge or caveat of holder on bank/MYR",
   anchored: "account recorded the document “reference”",
-  hold_ordered: "agency ordered a hold on assets of owner",
+  hold_ordered: "police and court ordered a hold on assets of owner",
 };
 
 function example(kind, type) {
@@ -51,13 +60,15 @@ function summarize(events, operation = "propose_settlement", overrides = {}) {
   const decimals = { "bank/MYR": 2, "bank/BOND": 0 };
   const status = events.length > 0 ? "finalized" : "failed";
   // A delivery never comes without the end of its settlement.
-  if (events.some(({ type }) => type === "delivered"))
-    events.unshift({ ...example("events", "settlement_ended"), outcome: "delivered" });
-  const defaults = { sender: "sender", second_agencies: [], title_shares: {}, ended_orders: {} };
+  const deliveryIndex = events.findIndex(({ type }) => type === "delivered");
+  const end = { ...example("events", "settlement_ended"), outcome: "delivered", agencies: [] };
+  if (deliveryIndex >= 0) events.splice(deliveryIndex, 0, end);
+  const defaults = { sender: "sender", proven_accounts: ["sender"], title_shares: {}, ended_orders: {} };
   return page.evaluate(async (transaction) => {
     const { html, render } = await import("/explorer/vendor/preact-htm.js");
     const { Sentence } = await import("/explorer/sentences.js");
     transaction.parties = new Proxy({}, { get: (_, name) => ({ name }) });
+    transaction.organisations = new Proxy({}, { get: (_, id) => id });
     const element = document.createElement("p");
     render(html`<${Sentence} transaction=${transaction} pageSubject=${transaction.page} />`, element);
     return element.textContent;
@@ -66,7 +77,7 @@ function summarize(events, operation = "propose_settlement", overrides = {}) {
 
 test("every event type has its sentence", async () => {
   for (const type of Object.keys(schema.events))
-    assert.equal(await summarize([example("events", type)]), SENTENCES[type]);
+    assert.equal(await summarize([example("events", type)], OPERATIONS[type]), SENTENCES[type]);
 });
 
 test("every operation has a sentence when it fails", async () => {
@@ -74,13 +85,28 @@ test("every operation has a sentence when it fails", async () => {
     assert.match(await summarize([], type), /^sender could not (?!.*undefined).* in the name of source$/);
 });
 
+test("a failure names as actors only the accounts that it proves", async () => {
+  const fail = (provenAccounts) => summarize([], "burn", { proven_accounts: provenAccounts });
+  const attempt = "could not burn 1,000.00 bank/MYR";
+  assert.equal(await fail([]), `A request in the name of sender ${attempt} in the name of source`);
+  assert.equal(await fail(["sender", "source"]), `sender ${attempt} on behalf of source`);
+});
+
+test("a charge with several owners names neither them nor the creditor as its author", async () => {
+  const operations = [{ ...example("operations", "charge_title"), owners: ["bank", "alice"] }];
+  assert.equal(
+    await summarize([example("events", "title_encumbered")], undefined, { operations }),
+    "The owners granted a charge on bank/MYR to holder",
+  );
+});
+
 test("a sale names the charge that its delivery removed", async () => {
   const title = { asset: "gov/LAND:1", amount: "1" };
   const sale = { ...example("events", "delivered"), ...title, giver: "alice", to: "bob" };
-  const discharge = { ...example("events", "title_discharged"), ...title, holder: "bank" };
+  const discharge = { ...example("events", "title_discharged"), ...title, holder: "bank", agencies: [] };
   assert.equal(
     await summarize([discharge, sale]),
-    "bob received 1 share of the title gov/LAND:1 from alice in a settlement, which discharged the charge of bank",
+    "A settlement delivered 1 share of the title gov/LAND:1 from alice to bob, which discharged the charge of bank",
   );
 });
 

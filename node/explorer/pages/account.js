@@ -10,6 +10,7 @@ import {
   Id,
   ListEnd,
   LoadingOrError,
+  Quote,
   Section,
 } from "../components.js";
 import { formatCount, formatNumber, isTitle, shortAddress } from "../format.js";
@@ -101,7 +102,7 @@ function BalanceFigures({ balance, height }) {
   </div>`;
   return html`
     <div>
-      <dt>${balance.name}</dt>
+      <dt><${Quote} text=${balance.name} /></dt>
       <dd><strong>${renderAmount(balance)}</strong></dd>
       <dd>balance at block ${formatNumber(height)}</dd>
     </div>
@@ -118,7 +119,8 @@ function SideList({ title, list, isEmpty, children }) {
 }
 
 function renderBalance(balance) {
-  return html`<p>${renderAmount(balance)} <span class="memo">${balance.name}</span></p>`;
+  const name = html`<span class="memo"><${Quote} text=${balance.name} /></span>`;
+  return html`<p>${renderAmount(balance)} ${name}</p>`;
 }
 
 function renderLockedAmount(locked) {

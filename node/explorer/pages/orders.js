@@ -1,19 +1,27 @@
 // The public log of orders: the holds, freezes and account recoveries of enforcement agencies.
 import { html } from "../vendor/preact-htm.js";
 import { usePagedList } from "../api.js";
-import { Account, Amount, Expiry, ListEnd, LoadingOrError, Section, Table } from "../components.js";
-import { formatBasis, formatDate } from "../format.js";
+import {
+  Account,
+  Amount,
+  Basis,
+  Expiry,
+  ListEnd,
+  LoadingOrError,
+  Organisations,
+  Section,
+  Table,
+} from "../components.js";
+import { formatDate } from "../format.js";
 import { useRefreshKey } from "../live.js";
 
-const COLUMNS = ["Date", "Ordered by", "Second agency", "Account", "Order", "Legal basis", "Expiry"];
+const COLUMNS = ["Date", "Ordered by", "Account", "Order", "Legal basis", "Expiry"];
 /** Maps each event type in the log to the type of the operation that emits it. */
 const OPERATION_TYPES = {
   hold_ordered: "order_hold",
   freeze_ordered: "freeze_account",
   account_recovered: "recover_account",
 };
-/** Maps the outcome of an ended hold to the text that is shown instead of its expiry date. */
-const OUTCOME_LABELS = { delivered: "paid out", cancelled: "lifted" };
 
 /**
  * Return the orders in a transaction. Each one combines the fields of its operation and its event,
@@ -52,17 +60,15 @@ export default function OrdersPage() {
 }
 
 function orderRow(order, transaction) {
-  const { parties } = transaction;
-  const agencyName = (address) => parties[address].organisation_name;
+  const { parties, organisations } = transaction;
   const { href, summary, expiry } = describeOrder(order, transaction);
   return {
     cells: [
       html`<a class="row-link" href=${href}><time>${formatDate(transaction.time_ms)}</time></a>`,
-      agencyName(order.agency),
-      order.second ? agencyName(order.second) : "none",
+      html`<span><${Organisations} ids=${order.agencies} names=${organisations} showsIds /></span>`,
       html`<${Account} address=${order.owner ?? order.account} parties=${parties} />`,
       summary,
-      formatBasis(order.basis),
+      html`<span><${Basis} text=${order.basis} /></span>`,
       expiry,
     ],
   };
@@ -83,7 +89,7 @@ function describeOrder(order, transaction) {
       summary: html`<span>
         Hold of <${Amount} amount=${amount} asset=${asset} decimals=${decimals} titleShares=${shares} />
       </span>`,
-      expiry: OUTCOME_LABELS[orders[settlement].outcome] ?? expiry,
+      expiry: describeOutcome(orders[settlement]) ?? expiry,
     };
   }
   const href = `tx/${id}`;
@@ -92,4 +98,11 @@ function describeOrder(order, transaction) {
   // A later order has lifted or replaced this freeze if the account now has another expiry time.
   const isLatest = frozenUntilMs[order.account] === order.until_ms;
   return { href, summary: "Account frozen", expiry: isLatest ? expiry : "ended or replaced" };
+}
+
+/** Return the text that is shown instead of the expiry date of a hold, or null while it is open. */
+function describeOutcome({ outcome, ended_by: endedBy }) {
+  if (outcome === "delivered") return "paid out";
+  if (outcome !== "cancelled") return null;
+  return endedBy?.length > 0 ? "lifted" : "ended";
 }

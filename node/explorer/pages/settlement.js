@@ -6,15 +6,17 @@ import { nowMs } from "../clock.js";
 import {
   Account,
   Amount,
+  Basis,
   Expiry,
   Facts,
   HistoryStart,
   Id,
   LoadingOrError,
+  Organisations,
   Section,
   StatusLabel,
 } from "../components.js";
-import { formatBasis } from "../format.js";
+import { endingLabel } from "../format.js";
 import { TransactionList, dateColumn } from "../lists.js";
 import { useRefreshKey } from "../live.js";
 
@@ -28,19 +30,23 @@ export default function SettlementPage({ id }) {
   const history = useResource(historyPath, refreshKey, requestAll).data?.items.toReversed() ?? [];
   if (!data) return html`<${LoadingOrError} error=${error} />`;
 
-  const { settlement, parties, decimals } = data;
+  const { settlement, parties, organisations, decimals } = data;
   const isOpen = ["open", "expired"].includes(settlement.outcome);
   const describe = settlement.is_order ? describeOrder : describeExchange;
   const { tone, status, lead } = describe(settlement);
   // Null for an exchange, and for an order that has ended and whose block this node lacks.
   const order = settlement.is_order ? (settlement.hold ?? settlement.terms) : null;
-  const account = (address) => html`<${Account} address=${address} parties=${parties} />`;
+  const named = (ids) => html`<${Organisations} ids=${ids} names=${organisations} showsIds />`;
+  const { ordered_by: orderedBy, ended_by: endedBy, hold } = settlement;
+  const confirmer = hold && named(settlement.agencies.slice(1));
   const details = [
     ["Id", html`<${Id} value=${id} label="settlement id" />`],
-    order && ["Ordered by", account(settlement.witnesses[0])],
-    order && ["Second agency", account(order.second ?? settlement.waiting[0])],
-    order && ["Legal basis", formatBasis(order.basis)],
-    settlement.hold && ["Lifting needs", order.is_joint ? "both agencies" : "either agency"],
+    orderedBy?.length > 0 && ["Ordered by", named(orderedBy)],
+    endedBy?.length > 0 && [endingLabel(settlement.outcome, settlement.is_order), named(endedBy)],
+    hold?.is_joint && ["Payout needs", html`the confirmation of ${confirmer}`],
+    hold && !hold.is_joint && ["Named to confirm", html`${confirmer}, which has not signed`],
+    order && ["Legal basis", html`<${Basis} text=${order.basis} />`],
+    hold && ["Lifting needs", hold.is_joint ? "both agencies" : "either agency"],
     isOpen && ["Deadline", html`<${Expiry} ms=${settlement.until_ms} />`],
     settlement.lock && ["Hash lock", "delivery requires a secret"],
   ];
@@ -71,26 +77,16 @@ export default function SettlementPage({ id }) {
         <//>
       </div>
       <aside>
-        ${isOpen && html`<${Approvals} settlement=${settlement} parties=${parties} />`}
+        ${isOpen && !hold && html`<${Approvals} settlement=${settlement} parties=${parties} />`}
         <${Section} title="Details"><${Facts} rows=${details} /><//>
       </aside>
     </div>`;
 }
 
-/**
- * Return the accounts that give assets and must agree. The list is empty for a court order, which
- * needs no consent from the owner of the assets.
- */
-function consentingGivers(settlement) {
-  return settlement.is_order ? [] : settlement.legs.map((leg) => leg.giver);
-}
+const givers = (settlement) => settlement.legs.map((leg) => leg.giver);
 
-/** Return every account whose agreement is required, whether or not it has agreed yet. */
-function approvers(settlement) {
-  return [
-    ...new Set([...consentingGivers(settlement), ...settlement.witnesses, ...settlement.waiting]),
-  ];
-}
+/** Return every account that must agree to an exchange, whether or not it has agreed yet. */
+const approvers = (settlement) => [...new Set([...givers(settlement), ...settlement.witnesses])];
 
 const EXPIRED_STATUS = "Expired: anyone can now cancel it to return the assets";
 
@@ -121,7 +117,10 @@ function describeOrder(order) {
       lead: "The second agency approved the payout. It did not need the owner's consent.",
     };
   if (order.outcome === "cancelled")
-    return { status: "Hold ended", lead: "The assets were returned to their owner." };
+    return {
+      status: order.ended_by?.length > 0 ? "Hold lifted" : "Hold ended",
+      lead: "The assets were returned to their owner.",
+    };
   return {
     status: order.until_ms < nowMs() ? EXPIRED_STATUS : "Assets on hold",
     lead: "The assets are locked until a second agency approves the payout or the hold is lifted.",
@@ -145,21 +144,15 @@ function Legs({ legs, waiting = [], parties, decimals, titleShares }) {
 }
 
 function Approvals({ settlement, parties }) {
-  function roleOf(address) {
-    if (!settlement.is_order)
-      return consentingGivers(settlement).includes(address) ? "gives assets" : "witness";
-    if (!settlement.waiting.includes(address)) return "ordered the hold";
-    return settlement.hold.is_joint ? "signed the hold, but not the payout" : "decides on the payout";
-  }
   function renderApprover(address) {
     const hasAgreed = !settlement.waiting.includes(address);
     return html`<li class=${hasAgreed ? "agreed" : ""}>
       <${Account} address=${address} parties=${parties} />
       <span class="muted">${hasAgreed ? "agreed" : "not yet"}</span>
-      <span class="role">${roleOf(address)}</span>
+      <span class="role">${givers(settlement).includes(address) ? "gives assets" : "witness"}</span>
     </li>`;
   }
-  return html`<${Section} title=${settlement.is_order ? "Approval of the payout" : "Approvals"}>
+  return html`<${Section} title="Approvals">
     <ul class="approvals">${approvers(settlement).map(renderApprover)}</ul>
   <//>`;
 }

@@ -5,12 +5,15 @@ import {
   Account,
   Amount,
   AssetLink,
+  Basis,
   BlockLink,
   Facts,
   HistoryStart,
   Id,
   LoadingOrError,
+  Organisations,
   ProofSection,
+  Quote,
   Section,
   StatusLabel,
   Table,
@@ -18,7 +21,7 @@ import {
 import {
   asSentence,
   capitalize,
-  formatBasis,
+  endingLabel,
   formatChange,
   formatDate,
   formatDateTime,
@@ -27,7 +30,7 @@ import {
   formatPreciseTime,
 } from "../format.js";
 import { useLive, useRefreshKey } from "../live.js";
-import { Sentence, actorOf } from "../sentences.js";
+import { Sentence, actorOf, isProven } from "../sentences.js";
 import { SignerSeats } from "../validators.js";
 
 /** The label and the CSS class (`tone`) for each transaction status. */
@@ -46,6 +49,9 @@ const ORDER_ACTIONS = {
   cancel_settlement: "ends the hold of the court order",
 };
 
+const UNPROVEN_SENDER =
+  "The ledger has not recorded that this account signed, so this does not prove who sent it.";
+
 export default function TransactionPage({ id }) {
   const { network, status: nodeStatus } = useLive();
   const path = `/v1/transactions/${encodeURIComponent(id)}`;
@@ -61,6 +67,7 @@ export default function TransactionPage({ id }) {
   const heading = transaction.sender
     ? html`<${Sentence} transaction=${transaction} />`
     : "This transaction was not executed";
+  const isSenderUnproven = transaction.sender && !isProven(transaction.sender, transaction);
   // A duplicate is in a final block, but nothing on its page may suggest a new, final payment.
   const isDuplicate = transaction.status === "duplicate";
   const hasTimeline = (isInBlock && !isDuplicate) || transaction.status === "pending";
@@ -83,6 +90,7 @@ export default function TransactionPage({ id }) {
     <h1>${heading}</h1>
     <${StatusLabel} tone=${tone}>${label}<//>
     <p class="lead">${explainStatus(transaction, problem, network)}</p>
+    ${isSenderUnproven && html`<p class="lead">${UNPROVEN_SENDER}</p>`}
     ${hasTimeline && timeline}
     <div class="columns">
       <div>
@@ -124,7 +132,7 @@ function explainStatus(transaction, problem, network) {
       if (transaction.operations.length === 0)
         return "No assets moved, and no request of this sender with this key can ever take effect.";
       return transaction.memo
-        ? `“${transaction.memo}”`
+        ? html`The sender's memo: <${Quote} text=${transaction.memo} />`
         : "This transaction cannot be changed or reversed.";
     case "pending":
       return (
@@ -223,46 +231,83 @@ function Certification({ block, network }) {
 
 /** Who sent and signed a transaction, and the settlements, orders and charges that it concerns. */
 function Authority({ transaction }) {
-  const { sender, operations, events, parties } = transaction;
+  const { sender, operations, events } = transaction;
   const actors = operations.map((operation) => actorOf(operation, transaction));
-  // Without success, the sources and the legal basis are only what the sender wrote.
-  const hasSucceeded = transaction.status === "finalized";
-  const accountRows = (label, addresses, ...omitted) =>
-    [...new Set(addresses)]
-      .filter((address) => !omitted.includes(address))
-      .map((address) => [label, html`<${NamedAccount} address=${address} parties=${parties} />`]);
   const settlementIds = [...operations, ...events].map((item) => item.settlement).filter(Boolean);
+  // Without success, the legal basis is not that of any order.
+  const hasSucceeded = transaction.status === "finalized";
   const bases = [...operations, ...Object.values(transaction.ended_orders)]
     .map((order) => order.basis)
     .filter((basis) => hasSucceeded && typeof basis === "string");
   const rows = [
-    ...accountRows("Sent by", [sender]),
-    ...accountRows(hasSucceeded ? "Acting for" : "Claims to act for", actors, sender),
-    ...accountRows("Also signed by", transaction.second_agencies, sender, ...actors),
+    ...agencyRows(transaction),
+    ...[...new Set([sender, ...actors])].map((address) => accountRow(address, transaction)),
     ...[...new Set(settlementIds)].map((id) => settlementRow(id, transaction)),
-    ...[...new Set(bases)].map((basis) => ["Legal basis", formatBasis(basis)]),
+    ...[...new Set(bases)].map((basis) => ["Legal basis", html`<${Basis} text=${basis} />`]),
     ...events
       .filter(({ type }) => type === "title_discharged")
       .map((event) => ["Discharged", html`<${Encumbrance} discharge=${event} by=${transaction} />`]),
   ];
-  return html`<${Section} title="Who acted"><${Facts} rows=${rows} /><//>`;
+  const hasAgencies = events.some((event) => event.agencies?.length > 0);
+  return html`<${Section} title="Who acted">
+    <${Facts} rows=${rows} />
+    <p class="muted small">
+      ${hasAgencies && "The ledger recorded the ids of the agencies when they acted. "}
+      Names and the sponsors of accounts are today's, and may have been different then.
+    </p>
+  <//>`;
 }
 
-/** An account with its organisation, which tells two accounts of the same name apart. */
-function NamedAccount({ address, parties }) {
-  const { name, organisation_name: sponsor } = parties[address] ?? {};
-  return html`<${Account} address=${address} parties=${parties} />
-    ${name !== sponsor && html` <span class="muted">(an account at ${sponsor})</span>`}`;
+function namedOrganisations(ids, transaction) {
+  return html`<${Organisations} ids=${ids} names=${transaction.organisations} showsIds />`;
 }
 
-function settlementRow(id, { events, parties, ended_orders: endedOrders }) {
+/** For each event type that has `agencies`, a function that returns their label. */
+const AGENCY_LABELS = {
+  hold_ordered: () => "Hold ordered by",
+  freeze_ordered: (event) => (event.until_ms === 0 ? "Freeze lifted by" : "Freeze ordered by"),
+  account_recovered: () => "New keys ordered by",
+  title_discharged: () => "Removal ordered by",
+  settlement_ended: (event, transaction) =>
+    endingLabel(event.outcome, event.settlement in transaction.ended_orders),
+};
+
+/** Return a row for each act of enforcement, with the organisations that its event names. */
+function agencyRows(transaction) {
+  const acts = transaction.events.filter((event) => event.agencies?.length > 0);
+  return acts.flatMap((event) => {
+    const label = AGENCY_LABELS[event.type](event, transaction);
+    const sponsor = event.sponsor_organisation;
+    return [
+      [label, namedOrganisations(event.agencies, transaction)],
+      sponsor && ["Signed as sponsor", namedOrganisations([sponsor], transaction)],
+    ];
+  });
+}
+
+/** Return the row for the sender or a source. The sponsor's id tells equal names apart. */
+function accountRow(address, transaction) {
+  const { parties, sender } = transaction;
+  const party = parties[address];
+  const isAdmin = party?.name === party?.organisation_name;
+  const sponsor = html`${!isAdmin && `an account at ${party.organisation_name}, `}
+    <span class="id">${party?.organisation}</span>`;
+  const account = html`<${Account} address=${address} parties=${parties} />
+    ${party && html` <span class="muted">(${sponsor})</span>`}`;
+  if (isProven(address, transaction)) return [address === sender ? "Sent by" : "Acting for", account];
+  if (address === sender) return ["Sent in the name of", account];
+  return ["In the name of", html`${account}. This does not prove that the account signed.`];
+}
+
+function settlementRow(id, transaction) {
   const link = html`<a class="id" href="settlement/${id}">${id.slice(0, 8)}…${id.slice(-6)}</a>`;
-  const ownEvents = events.filter(({ settlement }) => settlement === id);
+  const ownEvents = transaction.events.filter(({ settlement }) => settlement === id);
   if (ownEvents.length === 0) return ["Settlement or order", link];
-  const order = endedOrders[id] ?? ownEvents.find(({ type }) => type === "hold_ordered");
+  if (ownEvents.some(({ type }) => type === "hold_ordered")) return ["Court order", link];
+  const order = transaction.ended_orders[id];
   if (!order) return ["Settlement", link];
-  const agency = order.agency && html`<${Account} address=${order.agency} parties=${parties} />`;
-  return ["Court order", html`${link}${agency && html`, placed by ${agency}`}`];
+  const agencies = order.agencies && namedOrganisations(order.agencies, transaction);
+  return ["Court order", html`${link}${agencies && html`, placed by ${agencies}`}`];
 }
 
 /** Link to the transaction that registered a discharged charge or caveat, if it is a recent one. */
@@ -315,7 +360,7 @@ function Operations({ transaction }) {
       </details>
     </li>`;
   }
-  return html`<${Section} title="Operations">
+  return html`<${Section} title="Operations" note="as written in the transaction">
     <ol class="operations">${transaction.operations.map(renderOperation)}</ol>
   <//>`;
 }
@@ -339,6 +384,8 @@ function Fields({ record, asset, transaction }) {
 const ADDRESS = /^mbi1[02-9ac-hj-np-z]{38}$/;
 /** The fields that count minor units of an operation's asset. */
 const AMOUNT_FIELDS = ["amount", "transfer_max", "day_max", "supply_max"];
+/** The fields that hold free text, even if it looks like an address. */
+const TEXT_FIELDS = ["basis", "name", "reference", "scope"];
 
 /** One field value, with special formatting for addresses, amounts and times. */
 function FieldValue({ name = "", value, asset, transaction }) {
@@ -350,6 +397,7 @@ function FieldValue({ name = "", value, asset, transaction }) {
   if (typeof value === "object")
     return html`<${Fields} record=${value} asset=${asset} transaction=${transaction} />`;
   if (typeof value === "boolean") return html`<span class="id">${value ? "yes" : "no"}</span>`;
+  if (TEXT_FIELDS.includes(name)) return html`<${Quote} text=${value} />`;
   if (ADDRESS.test(value))
     return html`<${Account} address=${value} parties=${transaction.parties} />`;
   if (AMOUNT_FIELDS.includes(name) && asset)
