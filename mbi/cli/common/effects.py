@@ -10,7 +10,6 @@ transaction without its signatures and discards the result. A ``Preview`` is the
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, get_args, get_origin
@@ -36,6 +35,7 @@ from ledger.values import Address, Amount, TimeMs, Wire, format_address, name_of
 from mbi.cli.common.base import Session
 from mbi.cli.common.confirm import Preview, change_text, fingerprint
 from mbi.cli.common.node_view import NodeView
+from mbi.cli.common.output import quote
 from mbi.cli.common.summary import later_effects, summarize
 from mbi.cli.common.units import (
     PLAUSIBLE_TIMES_MS,
@@ -116,8 +116,9 @@ def _describe_scalar(view: NodeView, value_type: Any, value: Any, asset: str | N
         return time_text(value) if value else "0"
     if isinstance(value, bool):
         return "yes" if value else "no"
-    if isinstance(value, str) and _needs_quotes(value):
-        return json.dumps(value, ensure_ascii=False)
+    is_signed_phrase = value_type is str and " " in value  # A user chose it, such as a memo.
+    if is_signed_phrase or (isinstance(value, str) and _needs_quotes(value)):
+        return str(quote(value))
     return str(value)
 
 
@@ -250,7 +251,7 @@ def describe_transaction(session: Session, decoded: DecodedTransaction) -> Previ
     general = {
         "chain": view.chain_id.hex() + network,
         "sender": format_address(transaction.sender),
-        "memo": json.dumps(transaction.memo, ensure_ascii=False) if transaction.memo else NOTHING,
+        "memo": quote(transaction.memo) if transaction.memo else NOTHING,
         "idempotency key": transaction.idempotency_key or NOTHING,
         # A transaction states only its expiry, and becomes valid a fixed time before that.
         "valid from": relative_time_text(transaction.until_ms - view.window_ms, now_ms),

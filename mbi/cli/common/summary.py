@@ -66,6 +66,8 @@ def _summarize_settlement(view: NodeView, operation: Operation, actor: Address) 
                 for number, leg in enumerate(terms.legs, start=1)
             }
             return legs | {"refund": "each locked amount returns to its giver"}
+        case AffirmSettlement(secret=None), ProposeSettlement() as terms:
+            return dict(_exchange(view, actor, terms)) | _released_charges(actor, terms)
         case _, ProposeSettlement() as terms:
             return dict(_exchange(view, actor, terms))
         case CancelSettlement(), OrderHold() as order:
@@ -97,6 +99,20 @@ def _exchange(
             yield f"gets in leg {number}", f"{amount} from {format_address(leg.giver)}"
         else:
             yield f"others in leg {number}", _movement_text(view, leg)
+
+
+def _released_charges(actor: Address, terms: ProposeSettlement) -> dict[str, str]:
+    """Describe the rights over titles that a witness gives up by affirming an exchange."""
+    account = format_address(actor)
+    titles = dict.fromkeys(leg.asset for leg in terms.legs if TITLE_SEPARATOR in leg.asset)
+    if actor not in terms.witnesses or not titles:
+        return {}
+    charge_text = (
+        f"delivery removes every charge, such as a mortgage, that {account} holds on "
+        f"{' and '.join(titles)}, whether or not the legs repay the debt"
+    )
+    caveat_text = f"the caveats that {account} holds do not prevent this delivery"
+    return {"charges": charge_text, "caveats": caveat_text}
 
 
 def _movement_text(view: NodeView, leg: Leg) -> str:
@@ -143,7 +159,6 @@ def _gives(account: Address, terms: ProposeSettlement) -> bool:
 
 def _affirmation_effects(actor: Address, terms: ProposeSettlement) -> Iterator[tuple[str, str]]:
     """Yield a label and a text for each consequence of affirming an exchange."""
-    account = format_address(actor)
     yield "delivery", _delivery_text(terms)
     if _gives(actor, terms):
         lock_text = (
@@ -151,11 +166,3 @@ def _affirmation_effects(actor: Address, terms: ProposeSettlement) -> Iterator[t
             "cannot cancel alone before the expiry"
         )
         yield "locked", lock_text
-    titles = dict.fromkeys(leg.asset for leg in terms.legs if TITLE_SEPARATOR in leg.asset)
-    if actor in terms.witnesses and titles:
-        charge_text = (
-            f"delivery removes every charge, such as a mortgage, that {account} holds on "
-            f"{' and '.join(titles)}, whether or not the legs repay the debt"
-        )
-        yield "charges", charge_text
-        yield "caveats", f"the caveats that {account} holds do not prevent this delivery"

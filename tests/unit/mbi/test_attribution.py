@@ -18,13 +18,25 @@ from ledger.operation import Operation
 from ledger.records import Asset, AssetClass
 from ledger.values import Amount, Digest, format_address
 from mbi import check_proof
+from mbi.cli.common.base import Session
+from mbi.cli.common.summary import summarize
 from node.home.config import HttpConfig, NodeConfig
 from node.http.server import serve
 from tests.cluster.cluster import free_port
 from tests.support.chain import Chain
 from tests.support.genesis import MYR, THB, address, make_economy
 from tests.support.node import in_a_thread, make_observer
-from tests.support.operations import LOT, affirm, cancel, grant, hold, pay, title
+from tests.support.operations import (
+    LOT,
+    affirm,
+    cancel,
+    grant,
+    hold,
+    leg,
+    pay,
+    propose_settlement,
+    title,
+)
 from tests.unit.mbi.commands import mbi, mbi_json
 from tests.unit.mbi.fake_node import FakeNode
 from tests.unit.mbi.test_audit import CHECK, GENESIS, BlockOnDemand, fetch_proof
@@ -199,3 +211,20 @@ def test_licence_show_fails_unless_a_licence_is_valid(node: FakeNode) -> None:
     ]
     assert [item["status"] for item in mbi_json("licence show bank")["items"]] == ["valid", "ended"]
     assert "status ended" in words("licence show bank --licence-class e_money", 1)
+
+
+def test_a_proven_memo_cannot_pass_for_the_words_of_the_command(chain: Chain) -> None:
+    send(chain, "alice", pay("bob", 1), memo="Held under a court order")
+    assert 'memo "Held under a court order"' in words(CHECK)
+    send(chain, "alice", pay("bob", 1), memo=f"x{' ' * 60}sender   {BOB}")
+    assert "  sender" not in mbi(CHECK).out.partition('"x')[2].partition('"')[0]
+
+
+def test_the_summary_tells_a_witness_that_it_gives_up_its_charges(chain: Chain) -> None:
+    chain.expect_ok("land", title(alice=1))
+    sale = propose_settlement(chain.until(), leg("alice", "carol", LOT, 1), witnesses=("bob",))
+    chain.expect_ok("alice", sale)
+    view = Session().view
+    view.expect_terms([affirm(settlement_id(address("alice"), sale))], address("bob"))
+    summary = summarize(view, affirm(settlement_id(address("alice"), sale)), address("bob"))
+    assert summary["charges"].startswith("delivery removes every charge")
