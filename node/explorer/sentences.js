@@ -9,8 +9,6 @@ import { html } from "./vendor/preact-htm.js";
 import { Account, Amount, AssetLink, Organisations, Quote } from "./components.js";
 import { formatClass, formatCount, isTitle } from "./format.js";
 
-/** A sentence names at most this many transfers of a settlement, and counts the others. */
-const LISTED_TRANSFERS_MAX = 3;
 /** A history has at most this many sentences per transaction, unless it is that of a title. */
 const HISTORY_SENTENCES_MAX = 5;
 const SETTLEMENT_OPERATIONS = ["propose_settlement", "affirm_settlement", "cancel_settlement"];
@@ -50,9 +48,7 @@ function amount({ amount: minorUnits, asset }) {
 
 /** Join the phrases that `describe` returns for the transfers of a settlement: "a, b and c". */
 function listTransfers(transfers, describe) {
-  const phrases = transfers.slice(0, LISTED_TRANSFERS_MAX).map(describe);
-  const omittedCount = transfers.length - phrases.length;
-  if (omittedCount > 0) phrases.push([formatCount(omittedCount, "more transfer")]);
+  const phrases = transfers.map(describe);
   return phrases.flatMap((phrase, index) => {
     if (index === 0) return phrase;
     return [index === phrases.length - 1 ? "and" : ",", ...phrase];
@@ -466,7 +462,9 @@ function describeOtherOperations(event, transaction) {
 export function Sentence({ transaction, isRow = false, pageSubject = null }) {
   const context = { ...transaction, pageSubject };
   const href = isRow ? `tx/${transaction.id}` : null;
-  const ownEvents = transaction.events.filter((event) => concerns(event, pageSubject));
+  const ownEvents = transaction.events.filter(
+    (event) => concerns(event, pageSubject) || isEncumbranceBy(event, pageSubject, transaction),
+  );
   const { sentences, note } =
     ownEvents.length > 0 ? summarizeEvents(ownEvents, context) : summarizeWhole(context);
   return [
@@ -493,6 +491,13 @@ function concerns(event, id) {
   // A `reference` is free text, which could imitate any id.
   const namesSubject = ([field, value]) => field !== "reference" && value === id;
   return Boolean(id) && Object.entries(event).some(namesSubject);
+}
+
+/** The event of a charge or caveat names only its holder, and not the accounts that signed. */
+function isEncumbranceBy(event, address, { operations, proven_accounts: actors }) {
+  const isOwner = withType(operations, "charge_title").some(({ owners }) => owners.includes(address));
+  const isEncumbrance = ["title_encumbered", "title_discharged"].includes(event.type);
+  return isEncumbrance && (isOwner || actors.includes(address));
 }
 
 /** Describe some of a transaction's events, and note whether the transaction did more. */

@@ -143,7 +143,10 @@ function Line({ line, namesAsset }) {
     : KIND_LABELS[line.kind];
   const memo = line.memo && html`Memo: <${Quote} text=${line.memo} />`;
   const key = line.idempotency_key && html`Idempotency key: <${Quote} text=${line.idempotency_key} />`;
-  const notes = [namesAsset && line.asset, counterparty && label, memo, key].filter(Boolean);
+  const orderedBy = line.ordered_by?.length > 0 && `Ordered by ${line.ordered_by.join(" and ")}`;
+  const verb = line.outcome === "delivered" ? "Confirmed" : "Cancelled";
+  const endedBy = line.ended_by?.length > 0 && `${verb} by ${line.ended_by.join(" and ")}`;
+  const notes = [namesAsset && line.asset, counterparty && label, orderedBy, endedBy, memo, key].filter(Boolean);
 
   return html`<tr>
     <td><a class="row-link" href="tx/${line.transaction_id}"><time>${hoursAndMinutes}</time></a></td>

@@ -239,7 +239,7 @@ test("a court order is labelled as an order, and is shown as paid out after the 
   );
   const page = await openPage(`${nodeUrl}/account/${accounts[1].address}`);
   await page.getByRole("link", { name: "a court order", exact: true }).click();
-  await waitForText(page, /Act-613.*Lifting needs\s*either agency/is);
+  await waitForText(page, /Act-613.*Lifting needs\s*one agency/is);
   const id = page.url().split("/").at(-1);
   sendOperation(`affirm_settlement --from gov-2-admin --settlement ${id} --yes`);
   const { heading, text, links } = await readLatestTransaction();
@@ -277,7 +277,7 @@ test("a lifted hold names the second agency only if it signed", async () => {
   const rest = "lifted a court-ordered hold, which returned 7.00 issuer/MYR to carol";
   const alone = await lift("--from gov-1-admin", "File-1");
   assert.equal(alone.heading, `Financial regulator ${rest}`);
-  assert.doesNotMatch(alone.text, /gov-2/);
+  assert.doesNotMatch(alone.text, /Land office/);
   const jointly = await lift("--from gov-1-admin --from gov-2-admin", "File-2");
   assert.equal(jointly.heading, `Financial regulator and Land office ${rest}`);
   assert.match(jointly.text, /Hold lifted by .* and Land office \(gov-2\) .* Legal basis “File-2”/);

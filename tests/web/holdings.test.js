@@ -171,7 +171,7 @@ test("a history names its own settlement, and its own leg among many", async () 
   assert.match((await historyOf(`asset/${title}`))[0], /settlement of the title from alice to carol/);
   const { events } = await (await fetch(`${nodeUrl}/v1/transactions/${id}`)).json();
   const [row] = await historyOf(`settlement/${events.at(-1).settlement}`);
-  assert.match(row, /^alice proposed a settlement of 0.01 .* 1 more transfer \(part of/);
+  assert.match(row, /^alice proposed a settlement of 0.01 .* to carol \(part of/);
 });
 
 test("a title's label says only what was checked", async () => {

@@ -92,6 +92,17 @@ test("a failure names as actors only the accounts that it proves", async () => {
   assert.equal(await fail(["sender", "source"]), `sender ${attempt} on behalf of source`);
 });
 
+test("a history lists every leg, and a charge that its account granted beside a payment", async () => {
+  const legs = ["a", "b", "c", "carol"].map((to) => ({ ...example("events", "delivered"), to }));
+  assert.match(await summarize(legs, undefined, { page: "giver" }), /to a, .* to carol$/);
+
+  const events = [example("events", "transferred"), example("events", "title_encumbered")];
+  const charge = { ...example("operations", "charge_title"), owners: ["source"] };
+  const operations = [example("operations", "transfer"), charge];
+  const history = await summarize(events, undefined, { operations, page: "source" });
+  assert.match(history, /^source paid .*source granted a charge/);
+});
+
 test("a charge with several owners names neither them nor the creditor as its author", async () => {
   const operations = [{ ...example("operations", "charge_title"), owners: ["bank", "alice"] }];
   assert.equal(

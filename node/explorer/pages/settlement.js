@@ -46,7 +46,7 @@ export default function SettlementPage({ id }) {
     hold?.is_joint && ["Payout needs", html`the confirmation of ${confirmer}`],
     hold && !hold.is_joint && ["Named to confirm", html`${confirmer}, which has not signed`],
     order && ["Legal basis", html`<${Basis} text=${order.basis} />`],
-    hold && ["Lifting needs", hold.is_joint ? "both agencies" : "either agency"],
+    hold && ["Lifting needs", hold.is_joint ? "both agencies" : "one agency"],
     isOpen && ["Deadline", html`<${Expiry} ms=${settlement.until_ms} />`],
     settlement.lock && ["Hash lock", "delivery requires a secret"],
   ];
