@@ -64,11 +64,6 @@ class Progress:
         self._transaction_events: WeakValueDictionary[Digest, asyncio.Event] = WeakValueDictionary()
         """One event per awaited transaction id. It is removed when no request waits for it."""
 
-    @property
-    def awaited_transactions(self) -> int:
-        """The number of transactions that requests are waiting for."""
-        return len(self._transaction_events)
-
     def roots_at(self, height: Height) -> tuple[Digest, Digest] | None:
         """Return the state root and history root after a block, or None if it is not stored."""
         if not self._chain.first_height <= height <= self.height:

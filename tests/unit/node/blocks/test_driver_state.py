@@ -153,7 +153,8 @@ async def test_an_executed_block_expires_older_transactions_and_wakes_their_clie
     host.core.mempool.add(transaction, "gov-1", host.core.now_ms())
     progress = host.core.progress
     waiting = asyncio.create_task(progress.wait_transaction(transaction.id, 2 * DEADLINE_S))
-    await until(lambda: progress.awaited_transactions == 1)
+    await asyncio.sleep(0)  # The task begins to wait.
+    assert not waiting.done()
     host.execute_block()
     await until(waiting.done)
     assert len(host.core.mempool) == 0

@@ -21,12 +21,13 @@ async def test_waiters_are_woken_by_a_new_block_or_a_dropped_transaction() -> No
         asyncio.create_task(progress.wait_transaction(Digest(b"a"), 0.0)),
     ]
     await waiting[2]
-    assert progress.awaited_transactions == 1
+    assert not waiting[1].done()
     progress.wake_waiters([Digest(b"a")])
     progress.on_executed(Height(1), NOW, [], NOW, [])
     async with asyncio.timeout(DEADLINE_S):
         await asyncio.gather(*waiting)
-    assert (progress.height, progress.awaited_transactions) == (1, 0)
+    assert progress.height == 1
+    assert not progress._transaction_events, "no event outlives its waiters"  # noqa: SLF001
 
 
 def test_the_history_includes_intervals_without_a_block() -> None:
