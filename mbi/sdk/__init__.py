@@ -6,8 +6,9 @@ synchronous and the asynchronous client only carry out the steps that these gene
 The modules form layers, and none imports from a layer above its own::
 
     client, async_client    the public classes
-    sending, streams        sending requests safely; following events and deposits
-    simulation              trying a transaction without sending its signatures
+    sending                 sending requests safely
+    simulation, streams     trying a transaction without its signatures; following events
+    settlements             checking a settlement's terms against its id
     queries                 reading the clock, balances, receipts and lists
     transactions            building and signing transactions, without a network
     conversion              converting operations to the ledger's types
