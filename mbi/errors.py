@@ -164,8 +164,8 @@ class DuplicateTransaction(OperationFailed):
 class TransactionError(OperationFailed):
     """This attempt of a request certainly had no effect.
 
-    An earlier attempt whose outcome was unknown may still succeed. Before you refund such a
-    request, call :meth:`mbi.Account.give_up`.
+    An earlier attempt whose outcome was unknown may still succeed. Send a refund under the same
+    idempotency key, or call :meth:`mbi.Account.give_up` before you refund in any other way.
     """
 
     code = "transaction_error"
@@ -194,7 +194,7 @@ class IdempotencyConflict(TransactionError):
     """The idempotency key was already used for a different request, or was given up.
 
     ``transaction_id`` identifies the transaction that used the key. Inspect it before you use
-    another key, because it may be the same payment.
+    another key, because it may be the same payment or its refund.
     """
 
     code = "idempotency_conflict"

@@ -375,7 +375,7 @@ class Account:
         Raises:
             UsageError: An argument is invalid, so nothing was sent.
             TransactionError: This attempt had no effect. The error's ``reason`` gives the cause. An
-                earlier attempt may still succeed, unless you call :meth:`give_up`.
+                earlier attempt may still succeed until another request uses its idempotency key.
             Unreachable: No node accepted the transaction in time, so this attempt had no effect.
             OutcomeUnknown: The transaction may have taken effect, or may still do so.
         """
@@ -419,13 +419,17 @@ class Account:
         return self.send(transfer, memo=memo, idempotency_key=idempotency_key)
 
     def give_up(self, idempotency_key: str) -> Receipt:
-        """Make sure that a request can never take effect, for example before you refund it.
+        """Make sure that a request can never take effect.
+
+        Call this before a refund outside the ledger or from another account. A refund from this
+        account should use the request's own key instead, which is impossible after this call.
 
         This uses up the key with a transaction that has no operations (protocol section 2.8). It is
         safe to repeat. Never give up a submitted claim of a hash lock, whose secret is already out.
 
         Returns:
-            The receipt of giving up. No request with this key has taken effect, or ever will.
+            The receipt of giving up. No request with this key has taken effect, or ever will. Like
+            any receipt, this is the node's word.
 
         Raises:
             IdempotencyConflict: It is too late. The error's ``transaction_id`` names the

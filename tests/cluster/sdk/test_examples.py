@@ -12,7 +12,8 @@ from contextlib import closing, contextmanager
 from decimal import Decimal
 from itertools import count
 from pathlib import Path
-from typing import Final
+from types import SimpleNamespace
+from typing import Any, Final
 
 import pytest
 
@@ -21,8 +22,8 @@ import mbi.testing
 from mbi.testing import Devnet
 from tests.cluster.cluster import Cluster
 from tests.cluster.programs import run
-from tests.cluster.sdk.conftest import MYR, new_key, registration
-from tests.cluster.sdk.proxy import BATCH, Incoming, Reply, Rule, proxy_for
+from tests.cluster.sdk.conftest import MYR, new_key, register, registration
+from tests.cluster.sdk.proxy import BATCH, Incoming, Proxy, Reply, Rule, proxy_for
 from tests.cluster.waiting import DEADLINE_S, wait_until
 
 ROOT: Final = Path(__file__).parents[3]
@@ -31,12 +32,15 @@ DRILL_LINES: Final = int(os.environ.get("DRILL_LINES", "40"))
 EMPLOYEES: Final = 10
 
 
+def python_blocks(page: str) -> list[str]:
+    return re.findall(r"^```python\n(.*?)^```$", (ROOT / page).read_text(), re.M | re.S)
+
+
 @pytest.mark.parametrize(
     ("page", "output"), [("README.md", "replayed=False"), ("docs/sdk.md", "settlement_closed")]
 )
 def test_python_code_in_documents_runs(net: Devnet, page: str, output: str) -> None:
-    blocks = re.findall(r"^```python\n(.*?)^```$", (ROOT / page).read_text(), re.M | re.S)
-    program = "\n".join(blocks).replace("http://127.0.0.1:26101", net.urls[0])
+    program = "\n".join(python_blocks(page)).replace("http://127.0.0.1:26101", net.urls[0])
     keys = {"MBI_KEYS": str(net.network.accounts_directory)}
     done = run(sys.executable, "-W", "error", "-c", program, settings=keys)
     assert (done.returncode, done.stderr) == (0, "")
@@ -62,6 +66,74 @@ def test_devnet_moves_on_if_its_ports_are_taken_after_the_probe(
         assert second.urls != net.urls
         assert second.client.chain_id() == second.network.chain_id
     assert not second.network.accounts_directory.exists()
+
+
+# --- The guide's refund ---------------------------------------------------------------------------
+
+
+@pytest.fixture
+def guide(net: Devnet, proxy: Proxy) -> Iterator[SimpleNamespace]:
+    """The names of the SDK guide after its refund of 40 to a new Bob. Alice has 10 left."""
+    keys = [mbi.Key.generate(), mbi.Key.generate()]
+    net.account("issuer").send(
+        *map(registration, keys), mbi.ops.Transfer(to=keys[0].address, asset=MYR, amount="50")
+    )
+    (block,) = (block for block in python_blocks("docs/sdk.md") if "def pay_out" in block)
+    with mbi.Client(proxy.url, timeout=DEADLINE_S) as client:
+        alice, bob = map(client.account, keys)
+        names: dict[str, Any] = {"mbi": mbi, "alice": alice, "bob": bob}
+        exec(block, names)
+        assert client.balance(bob.address, MYR) == 40
+        yield SimpleNamespace(**names)
+
+
+def test_refund_cannot_follow_a_payout_that_the_node_denies(
+    net: Devnet, proxy: Proxy, guide: SimpleNamespace, payee: str
+) -> None:
+    paid = guide.alice.pay(payee, "1", MYR, idempotency_key="payout-1")
+    denial = {"status": "rejected", "code": "account_unknown", "retry_after_s": None}
+    # The node would also confirm that the key is given up, by calling that request a duplicate.
+    confirmation = {"status": "duplicate", "code": "idempotency_duplicate"}
+
+    def answer(lie: dict[str, Any]) -> Rule:
+        return lambda request: request.forward().edited(lambda body: body["items"][0].update(lie))
+
+    proxy.once(BATCH, answer(denial))
+    with pytest.raises(mbi.IdempotencyConflict) as conflict:
+        guide.pay_out(1, payee, "1")
+    assert conflict.value.transaction_id == paid.id
+
+    proxy.once(BATCH, answer(confirmation))
+    proxy.once(BATCH, answer(denial))
+    assert guide.pay_out(1, payee, "1") == "refunded"  # This is the node's word, but nothing moves.
+    assert net.client.balance(guide.alice.address, MYR) == 9
+    assert guide.pay_out(1, payee, "1") == "paid"
+
+
+def test_refund_stays_final_when_the_payout_becomes_possible(
+    net: Devnet, guide: SimpleNamespace
+) -> None:
+    late = mbi.Key.generate()
+    assert guide.pay_out(1, late.address, "1") == "refunded"
+    register(net, late)
+    assert guide.pay_out(1, late.address, "1") == "refunded"
+    # Only the memo tells this payout from the refund in the guide.
+    assert guide.pay_out(81, guide.bob.address, "40") == "refunded"
+    assert net.client.balance(guide.alice.address, MYR) == 9
+
+
+def test_refund_that_fails_cancels_nothing(net: Devnet, guide: SimpleNamespace, payee: str) -> None:
+    with pytest.raises(mbi.TransactionFailed, match="insufficient_balance"):
+        guide.pay_out(1, payee, "11")
+    net.account("issuer").pay(guide.alice.address, "1", MYR)
+    assert guide.pay_out(1, payee, "11") == "paid"
+
+
+def test_refund_is_impossible_after_giving_up(guide: SimpleNamespace, payee: str) -> None:
+    given_up = guide.alice.give_up("payout-1")
+    with pytest.raises(mbi.IdempotencyConflict) as conflict:
+        guide.pay_out(1, payee, "1")
+    assert conflict.value.transaction_id == given_up.id
 
 
 # --- Payroll --------------------------------------------------------------------------------------
