@@ -15,6 +15,8 @@ import sys
 import mbi
 
 COLUMNS = ["id", "to", "amount"]
+ID = re.compile("[1-9][0-9]{0,10}|[A-Za-z][0-9]+")
+"""The ids that spreadsheets keep. They rewrite 007, 1.10 or MAR1, and a new id is paid again."""
 
 if len(sys.argv) < 5:
     sys.exit(__doc__)
@@ -32,8 +34,11 @@ with open(csv_file, newline="", encoding="utf-8-sig") as file:
         if len(row) != len(COLUMNS) or not all(row):
             sys.exit(f"nothing was sent, because line {rows.line_num} is not {COLUMNS}: {row}")
         line_id, to, amount = row
-        if re.fullmatch("0[0-9]+", line_id):  # A spreadsheet saves 007 as 7.
-            sys.exit(f"nothing was sent, because id {line_id} may lose its zeros; add a letter")
+        if not ID.fullmatch(line_id):
+            sys.exit(
+                f"nothing was sent, because a spreadsheet could change the id {line_id}; use one "
+                "letter and digits, such as E007, or up to 11 digits without a leading zero"
+            )
         transfer = mbi.ops.Transfer(to=to, asset="issuer/MYR", amount=amount)
         requests.append(mbi.Request(transfer, memo=line_id, idempotency_key=f"{pay_run}/{line_id}"))
 

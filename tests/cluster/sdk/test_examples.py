@@ -151,11 +151,12 @@ def run_payroll(net: Devnet, pay_run: str, file: Path, text: str) -> tuple[int, 
 def test_payroll_sends_nothing_unless_it_understands_everything(
     net: Devnet, payee: str, tmp_path: Path
 ) -> None:
+    changed_by_spreadsheets = ("007", "1.10", "1E5", "MAR1", "123456789012")
     start = f"id,to,amount\nd0,{payee},5\n"
     for pay_run, text in (
         (new_key(), f"{start}d1,{payee},1,250.00\n"),
         (new_key(), f"{start},{payee},1\n"),
-        (new_key(), f"{start}007,{payee},1\n"),
+        *((new_key(), f"{start}{line_id},{payee},1\n") for line_id in changed_by_spreadsheets),
         (new_key(), f"id,to,amount,currency\nd1,{payee},1,USD\n"),
         (f"{new_key()}/a", start),
     ):
@@ -222,14 +223,13 @@ def test_crash_drill_pays_and_books_every_line_once(cluster: Cluster, tmp_path: 
     watcher_arguments = (database, watched, victim.entry.http, *other_urls)
     lines: list[tuple[str, str, str]] = []
 
-    def write_payroll() -> Path:
-        name = new_key()
+    def write_payroll(letter: str) -> Path:
         new_lines = [
-            (f"{name}-{number}", keys[number % EMPLOYEES].address, f"{number + 1}.25")
+            (f"{letter}{number:03}", keys[number % EMPLOYEES].address, f"{number + 1}.25")
             for number in range(DRILL_LINES)
         ]
         lines.extend(new_lines)
-        path = tmp_path / f"{name}.csv"
+        path = tmp_path / f"{letter}.csv"
         path.write_text("id,to,amount\n" + "".join(",".join(line) + "\n" for line in new_lines))
         return path
 
@@ -239,7 +239,7 @@ def test_crash_drill_pays_and_books_every_line_once(cluster: Cluster, tmp_path: 
         proxy_for(victim.entry.http) as proxy,
     ):
         proxy.always(BATCH, crash_in_the_middle(victim.kill))
-        first_arguments = ("first", write_payroll(), key_file, proxy.url, *other_urls)
+        first_arguments = ("first", write_payroll("A"), key_file, proxy.url, *other_urls)
         with example("payroll.py", *first_arguments) as payroll:
             assert payroll.communicate(timeout=DEADLINE_S)[0].count(" paid\n") == DRILL_LINES
         assert not victim.is_running
@@ -255,7 +255,7 @@ def test_crash_drill_pays_and_books_every_line_once(cluster: Cluster, tmp_path: 
         proxy.node_url = other_urls[0]
         proxy.rule = Incoming.forward
         proxy.always(BATCH, crash_in_the_middle(kill_both))
-        payroll_arguments = ("second", write_payroll(), key_file, proxy.url)
+        payroll_arguments = ("second", write_payroll("B"), key_file, proxy.url)
         with example("payroll.py", *payroll_arguments) as payroll:
             assert payroll.wait(DEADLINE_S) == watcher.wait(DEADLINE_S) == -9
 
