@@ -84,7 +84,9 @@ class Issuer:
     def issue(self, claims: dict[str, str]) -> bytes:
         """Sign and attest a credential. Call `publish` before you give it to its holder.
 
-        Keep the returned bytes, because `revoke` needs them unchanged.
+        Keep the returned bytes, because `revoke` needs them unchanged. If the network restarts from
+        an export that drops old anchors, first get a new admin. Otherwise this would reuse the
+        numbers of old credentials, and a revoked one would become valid again.
         """
         number = len(self._issued_hashes(self.admin.address))
         if number >= STATUS_LIST_BITS:

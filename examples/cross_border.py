@@ -10,6 +10,7 @@ Before its first step, each party saves the deal in a file, and Alice saves her 
 other state is on the ledgers. After a crash or an error, a party loads its file and calls `step`
 again, until both payments end. It must never make up a new secret or new expiry times. The nodes
 must keep their blocks for the whole deal, because the parties find settlements and secrets there.
+If a network restarts from an export, finish the deal by hand: only the old chain has those blocks.
 
 A party that is suspended during the deal cannot send its claim. Any other account can claim for it,
 so keep one ready: `step` does not do this.
@@ -99,9 +100,15 @@ class Payment:
                 return None
             raise
         receipt = self.client.receipt(used["transaction_id"])
-        memo = self.client.get(f"/v1/transactions/{used['transaction_id']}")["memo"]
+        if receipt is None:
+            raise LookupError(
+                f"this chain has no receipt of {used['transaction_id']}, which may have locked "
+                "money on the old chain of an export; find the settlement with `mbi settlement "
+                "list`, and claim it before its expiry or cancel it afterwards"
+            )
+        memo = self.client.get(f"/v1/transactions/{receipt.id}")["memo"]
         # Without the memo, the other side could present one settlement for several deals.
-        if receipt is None or memo != self.reference:
+        if memo != self.reference:
             return None
         for event in receipt.events:
             if event.type == "leg_proposed":
@@ -159,7 +166,7 @@ def step(key: mbi.Key, own: Payment, other: Payment, secret: bytes | None = None
     if second.until + MARGIN > first.until or first.lock != second.lock:
         raise ValueError("the payments must have one lock, and the first must expire well later")
     payer, payee = own.client.account(key), other.client.account(key)
-    mine, theirs = own.find(), other.find()
+    mine = own.find()
 
     if mine is None:
         is_in_time = second.client.now() + MARGIN < second.until
@@ -168,9 +175,10 @@ def step(key: mbi.Key, own: Payment, other: Payment, secret: bytes | None = None
             payer.send(offer, memo=own.reference, idempotency_key=own.idempotency_key)
             return "locked"
     elif mine.outcome == "expired":
+        # The refund comes before any lookup on the other network, which could fail.
         payer.send(ops.CancelSettlement(settlement=mine.id))
         return "refunded"
-    elif theirs and theirs.outcome == "open":
+    elif (theirs := other.find()) and theirs.outcome == "open":
         if mine.outcome == "delivered":
             claim = ops.AffirmSettlement(settlement=theirs.id, secret=own.revealed_secret(mine.id))
             payee.send(claim, secret_is_public=True)

@@ -111,8 +111,11 @@ def surrender(asset: str, shares: str, holder: mbi.Key, registrar: mbi.Key) -> l
 
 def origins(batch: str) -> list[str]:
     """Trace a batch back. Its inputs are the titles that were burned when it was registered."""
-    (creation,) = client.items(f"/v1/history/asset/{batch}", order="asc", limit=1)
-    inputs = [event["asset"] for event in creation["events"] if event["type"] == "burned"]
+    oldest = client.items(f"/v1/history/asset/{batch}", order="asc", limit=1)
+    events = [event for transaction in oldest for event in transaction["events"]]
+    if not any(event["type"] == "title_registered" for event in events):
+        raise LookupError(f"the registration of {batch} is only in an archive or on an old chain")
+    inputs = [event["asset"] for event in events if event["type"] == "burned"]
     return [origin for source in inputs for origin in origins(source)] or [batch]
 
 

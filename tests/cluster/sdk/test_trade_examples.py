@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import runpy
 import secrets
+import shutil
 import signal
 import sys
 from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from datetime import timedelta, timezone
 from decimal import Decimal
@@ -18,8 +20,11 @@ import pytest
 
 import mbi
 from mbi import ops
+from mbi.localnet.processes import run_nodes, stop_nodes
 from mbi.testing import Devnet
 from tests.cluster.programs import run
+from tests.cluster.waiting import DEADLINE_S
+from tests.unit.mbi.commands import mbi as command
 
 pytestmark = pytest.mark.cluster
 
@@ -78,6 +83,27 @@ def border() -> Iterator[Border]:
         yield Border(malaysia=malaysia, singapore=singapore, alice=alice, bob=bob)
 
 
+@contextmanager
+def continued(network: Devnet) -> Iterator[mbi.Client]:
+    """Replace a network's chain by one that continues its export, and yield a client of that."""
+    (node,) = network.network.nodes
+    validator = network.client.get("/v1/genesis")["validators"][0]
+    stop_nodes([node])
+    Path("member.toml").write_text(
+        f'[organisation]\nid = "gov-1"\nname = "x"\nkind = "government"\n'
+        f'admin_key = "{network.key("alice").public_key.hex()}"\n'
+        f'[[validators]]\nname = "new"\nconsensus_key = "{validator["consensus_key"]}"\n'
+        f'node_key = "{validator["node_key"]}"\n'
+    )
+    command(f"genesis export {node.home} member.toml --yes --out genesis.json")
+    for name in ("data", "signer.json"):
+        Path(node.home, name).rename(Path(node.home, f"old-{name}"))
+    shutil.copy("genesis.json", node.home)
+    command(f"node init --home {node.home}")
+    with run_nodes([node], DEADLINE_S, on_progress=print), mbi.Client(node.http) as client:
+        yield client
+
+
 def test_trade_repays_the_loan_and_delivers_the_oil(net: Devnet) -> None:
     settings = {"MBI_KEYS": str(net.network.accounts_directory), "MBI_NODE": net.urls[0]}
     supply = net.client.get("/v1/assets/issuer/MYR")["asset"]["supply"]
@@ -108,6 +134,18 @@ def test_trade_affirms_only_the_agreed_terms(net: Devnet, monkeypatch: pytest.Mo
         trade["affirm"](payer, "contract-1", first.settlement_id, agreed)
         with pytest.raises(mbi.IdempotencyConflict):
             trade["affirm"](payer, "contract-1", second.settlement_id, agreed)
+
+
+def test_trade_names_no_origin_without_the_registration(
+    net: Devnet, monkeypatch: pytest.MonkeyPatch, payee: str
+) -> None:
+    monkeypatch.setenv("MBI_KEYS", str(net.network.accounts_directory))
+    monkeypatch.setenv("MBI_NODE", net.urls[0])
+    trade = runpy.run_path(str(EXAMPLES / "trade.py"))
+    net.account("alice").pay(payee, "1", "issuer/MYR")
+    # This asset comes from the genesis, as every batch of an exported chain does.
+    with trade["client"], pytest.raises(LookupError, match="old chain"):
+        trade["origins"]("issuer/MYR")
 
 
 def test_cross_border_pays_both_parties() -> None:
@@ -241,3 +279,21 @@ def test_cross_border_costs_only_bob_if_he_locks_and_walks_away(border: Border) 
     border.advance(hours=49)
     assert [step(*bob), step(*alice)] == ["waited", "refunded"]
     assert border.changes(before) == [0, 100, 0, -100]
+
+
+@pytest.mark.usefixtures("user")
+def test_cross_border_reports_a_lock_from_an_old_chain_and_still_refunds() -> None:
+    with Devnet() as malaysia, Devnet() as singapore:
+        alice_key, bob_key = EXAMPLE["set_up"](malaysia, singapore)
+        border = Border(malaysia=malaysia, singapore=singapore, alice=alice_key, bob=bob_key)
+        alice, bob = border.new_deal()
+        _, ringgit, dollars, secret = alice
+        assert [step(*alice), step(*bob)] == ["locked", "locked"]
+        with continued(malaysia) as client:
+            ringgit = replace(ringgit, client=client)
+            for party in ((alice_key, ringgit, dollars, secret), (bob_key, dollars, ringgit)):
+                with pytest.raises(LookupError, match="old chain"):
+                    step(*party)
+            singapore.advance(hours=25)
+            assert step(bob_key, dollars, ringgit) == "refunded"
+        assert singapore.client.balance(bob_key.address, "issuer/SGD") == 1000
