@@ -338,6 +338,7 @@ def advance(session: Session, directory: Path | None, target: str) -> None:
     target_ms = parse_time(target, "DURATION|TIME", now_ms, is_start=True)
     if target_ms < now_ms:
         raise UsageError(f"the clock cannot move back, and it already shows {time_text(now_ms)}")
+    session.interruption_advice = f"the clock may still move to {time_text(target_ms)}"
     state = client.post("/dev/clock", {"now_ms": target_ms})
     text = f"the time is now {time_text(state['now_ms'])}, as of block {state['height']}"
     session.output.result(state, text)
@@ -377,6 +378,9 @@ def populate(session: Session) -> None:
     Example:
       mbi localnet populate --node http://127.0.0.1:26301 --key-dir demo/accounts
     """
+    session.interruption_advice = (
+        "transactions that were submitted may still succeed; repeat this command to add the rest"
+    )
     links = _populate(session, session.settings.node, session.keys)
     session.output.document({"sample": links})
     _print_sample(session.output, links)

@@ -68,6 +68,11 @@ class Session:
         """The value of ``--chain-id``."""
         self.asset_decimals: dict[str, int] = {}
         """The values of ``--asset-decimals``, by asset id."""
+        self.transaction_id: str | None = None
+        """The transaction that may have been submitted. An error's JSON document names it."""
+        self.interruption_advice: str | None = None
+        """What may still take effect if the user presses Ctrl-C now, and what to do about it. A
+        command sets this before it sends a request that changes something."""
 
     @cached_property
     def settings(self) -> Settings:

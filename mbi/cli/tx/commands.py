@@ -72,6 +72,7 @@ from mbi.cli.tx.sending import (
     MEMO_OPTION,
     SECRET_IS_PUBLIC_OPTION,
     SENDER_OPTION,
+    advice_after_waiting,
     look_up,
     missing_signers,
     prepare,
@@ -84,9 +85,10 @@ from mbi.cli.tx.sending import (
     signers_option,
     simulate_signed,
     submit_signed,
+    wait_command,
     wait_for_outcome,
 )
-from mbi.errors import ExitCode, UsageError
+from mbi.errors import ExitCode, OutcomeUnknown, UsageError
 from mbi.results import Json
 from mbi.sdk.queries import FINAL_STATUSES, pruning_hint
 from mbi.sdk.simulation import signature_states
@@ -587,5 +589,13 @@ def wait_final(session: Session, transaction_id: str) -> None:
     Example:
       mbi tx wait 5f0c... --timeout 60
     """
-    outcome = wait_for_outcome(session, transaction_id)
+    session.transaction_id = transaction_id
+    session.interruption_advice = (
+        f"transaction {transaction_id} may have succeeded, or may still succeed; find out with: "
+        + wait_command(session, transaction_id)
+    )
+    try:
+        outcome = wait_for_outcome(session, transaction_id)
+    except OutcomeUnknown as error:
+        raise OutcomeUnknown(f"{error}; {advice_after_waiting(session, transaction_id)}") from error
     print_outcome(session, outcome)

@@ -57,9 +57,10 @@ from mbi.errors import (
     OutcomeUnknown,
     Unreachable,
     UsageError,
+    command_line,
 )
 from mbi.results import Json
-from mbi.sdk.queries import FINAL_STATUSES
+from mbi.sdk.queries import FINAL_STATUSES, may_be_pruned
 from mbi.sdk.simulation import require_valid_signatures, signature_states
 from mbi.sdk.transactions import Transaction
 
@@ -398,30 +399,45 @@ def submit_signed(
         raise UsageError(f"the transaction can be submitted {_only_after_signing(missing)}")
     _wait_for_window(session, decoded, may_wait=wait)
     _check_claims(session, decoded, secret_is_public=secret_is_public)
-    session.output.note(f"submitting {decoded.id.hex()}")
-    outcome = _post(session, decoded, wait=wait)
+    transaction_id = decoded.id.hex()
+    advice = (
+        f"transaction {transaction_id} may have succeeded, or may still succeed until it expires "
+        f"at {time_text(decoded.transaction.until_ms)}; {_repeat_advice(decoded)}; find out with: "
+        + wait_command(session, transaction_id)
+    )
+    session.transaction_id = transaction_id
+    session.interruption_advice = advice
+    session.output.note(f"submitting {transaction_id}")
+    outcome = _post(session, decoded, advice, wait=wait)
     if wait and outcome["status"] not in FINAL_STATUSES:
         try:
             outcome = wait_for_outcome(session, outcome["id"])
-        except (Unreachable, ApiProblem) as error:
-            raise OutcomeUnknown(
-                f"transaction {outcome['id']} was submitted and its outcome is unknown: {error}; "
-                f"keep waiting with: mbi tx wait {outcome['id']}"
-            ) from error
+        except (Unreachable, ApiProblem, OutcomeUnknown) as error:
+            raise OutcomeUnknown(f"{error}; {advice}") from error
     print_outcome(session, outcome, _created(decoded))
 
 
-def _post(session: Session, decoded: DecodedTransaction, *, wait: bool) -> Json:
+def _repeat_advice(decoded: DecodedTransaction) -> str:
+    if decoded.transaction.idempotency_key:
+        return "repeating it with the same idempotency key is safe"
+    return "sending the same bytes again is safe, but signing it again can make it happen twice"
+
+
+def wait_command(session: Session, transaction_id: str) -> str:
+    """Return the command that waits for a transaction at the session's node."""
+    node_option = ("--node", session.flags["node"]) if "node" in session.flags else ()
+    return command_line("tx", "wait", transaction_id, *node_option)
+
+
+def _post(session: Session, decoded: DecodedTransaction, advice: str, *, wait: bool) -> Json:
+    """Submit a transaction. ``advice`` ends the error message if the response is lost."""
     path = "/v1/transactions"
     if wait:
         path += f"?wait=finalized&timeout={min(LONG_POLL_S, session.settings.timeout / 2):.3f}"
     try:
         return dict(session.client().post(path, {"tx": decoded.wire.hex()}))
     except OutcomeUnknown as error:
-        raise OutcomeUnknown(
-            f"{error}; check it with `mbi tx status {decoded.id.hex()}`; sending the same bytes "
-            "again is safe"
-        ) from error
+        raise OutcomeUnknown(f"{error}; {advice}") from error
     except ApiProblem as error:
         # `pruned` means that the transaction may be in an old block that the node has deleted. A
         # script that took this for a failure would sign the payment again, and could pay twice.
@@ -441,17 +457,37 @@ def wait_for_outcome(session: Session, transaction_id: str) -> Json:
     Raises:
         OutcomeUnknown: The timeout has passed.
     """
-    try:
-        return session.client().wait(
-            transaction_id,
-            timeout=session.wait_timeout_s(WAIT_TIMEOUT_S),
-            on_delay=lambda reason: session.output.note(f"not final yet: {reason}", "yellow"),
+    return session.client().wait(
+        transaction_id,
+        timeout=session.wait_timeout_s(WAIT_TIMEOUT_S),
+        on_delay=lambda reason: session.output.note(f"not final yet: {reason}", "yellow"),
+    )
+
+
+def advice_after_waiting(session: Session, transaction_id: str) -> str:
+    """Return how the user can learn the outcome of a transaction for which a wait has timed out."""
+    # The status is read first, so that the lookup covers every block up to the time in the status.
+    status = session.client().get("/v1/status")
+    document = look_up(session, transaction_id)
+    if document["status"] != "unknown":
+        if status["ready"]:
+            return "the node has it, so it will become final or expire; wait again"
+        return (
+            "it may still succeed, but this node cannot tell until it is ready; ask another node "
+            "with --node URL, or ask the operator"
         )
-    except OutcomeUnknown as error:
-        raise OutcomeUnknown(
-            f"{error}; keep waiting with: mbi tx wait {transaction_id}; if the node does not know "
-            "it, submit the same signed file again, or repeat it with the same idempotency key"
-        ) from error
+    safe_repeat = "submit the same signed file again, or repeat it with the same idempotency key"
+    if may_be_pruned(document):
+        return f"this node cannot rule out that it succeeded; {safe_repeat}"
+    later = "ask again after its expiry"
+    if not status["ready"]:
+        later = f"ask another node, because this one is not ready: {status['reason']}"
+    return (
+        f"to get a definite answer, {safe_repeat}. If you can do neither, compare its expiry, "
+        "which is at most ten minutes after a node accepted it, with the time of this node's "
+        f"latest block, {time_text(status['time_ms'])}. If it expired before that block, it has "
+        f"had no effect on this chain and never will, so stop waiting. Otherwise {later}"
+    )
 
 
 def _wait_for_window(session: Session, decoded: DecodedTransaction, *, may_wait: bool) -> None:

@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 
 from mbi.errors import ExitCode, MbiError
-from tests.unit.mbi.commands import mbi
+from tests.unit.mbi.commands import mbi, mbi_json
 from tests.unit.mbi.fake_node import (
     ID,
     NO_RESPONSE,
@@ -46,7 +46,7 @@ def html(status: int) -> bytes:
         (SUBMIT, TRUNCATED_RESPONSE, SEND, ExitCode.UNKNOWN, RETRY_IS_SAFE),
         (SUBMIT, html(502), SEND, ExitCode.UNKNOWN, RETRY_IS_SAFE),
         (SUBMIT, html(404), SEND, ExitCode.UNREACHABLE, "not a node"),
-        (f"{SUBMIT}/{ID}", NO_RESPONSE, f"{SEND} --wait", ExitCode.UNKNOWN, f"mbi tx wait {ID}"),
+        (f"{SUBMIT}/{ID}", NO_RESPONSE, f"{SEND} --wait", ExitCode.UNKNOWN, "mbi tx wait "),
     ],
 )
 def test_failed_request_has_the_matching_exit_code(
@@ -54,6 +54,31 @@ def test_failed_request_has_the_matching_exit_code(
 ) -> None:
     node.documents[path] = response
     assert message in mbi(command, exit_code).err
+
+
+@pytest.mark.parametrize(
+    ("document", "is_ready", "advice"),
+    [
+        ({"status": "unknown"}, True, "If it expired before that block, it has had no effect"),
+        ({"status": "unknown"}, False, "Otherwise ask another node"),
+        ({"status": "unknown", "first_height": 5}, True, "cannot rule out that it succeeded"),
+        ({"status": "pending"}, False, "ask another node"),
+    ],
+)
+def test_advice_after_a_wait_ends(
+    node: FakeNode, document: dict[str, object], is_ready: bool, advice: str
+) -> None:
+    node.documents[f"{SUBMIT}/{ID}"] = document
+    node.status["ready"] = is_ready
+    error = mbi_json(f"tx wait {ID} --timeout 0.01", ExitCode.UNKNOWN)["error"]
+    assert advice in error["detail"]
+    assert "tx wait" not in error["detail"]
+    assert error["transaction_id"] == ID
+
+
+def test_pending_registration_is_not_called_a_failure(node: FakeNode) -> None:
+    node.documents["/dev/faucet"] = {"outcome": {"id": ID, "status": "pending"}}
+    assert mbi_json("account new mary", ExitCode.UNKNOWN)["error"]["transaction_id"] == ID
 
 
 def test_oversized_response_is_named(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
