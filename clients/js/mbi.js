@@ -66,6 +66,11 @@ const ACCOUNT_NUMBER = integer(0, 2 ** 32 - 1);
 const ACCOUNT_KEYS_MAX = 16;
 const OPERATIONS_MAX = 100;
 
+/** JavaScript ignores surplus arguments, and one of them could hold an idempotency key. */
+function rejectSurplus(surplus, usage) {
+  if (surplus.length > 0) throw new MbiError("invalid_field", `too many arguments; use ${usage}`);
+}
+
 // --- Keys ----------------------------------------------------------------------------------------
 
 const SECRET_DIGITS = 64;
@@ -113,7 +118,12 @@ export async function newKey(...secrets) {
 
 /** Return the `publicKey` and `sign` function of an outside signer, or of a key from `newKey`. */
 async function toSigner(key) {
-  if (typeof key?.sign === "function") return key;
+  if (typeof key?.sign === "function") {
+    // A signer may have fields of its own, so only this mistake can be recognized.
+    const misplaced = Object.keys(key).find((name) => /^idempotency.?key$/i.test(name));
+    if (misplaced === undefined) return key;
+    throw new MbiError("invalid_field", `key.${misplaced}: a signer takes no idempotency key`);
+  }
   validateKeys(key, ["secret", "publicKey", "address"], "key");
   if ((await derivePublicKey(key.secret)) !== key.publicKey) {
     throw new MbiError("invalid_field", "key.publicKey does not belong to key.secret; use newKey");
@@ -160,7 +170,8 @@ function rejectSeconds(timeMs, path) {
  * @returns The transaction's `id`, and its encoding with the signature as `tx`, both in hex.
  * @throws {MbiError} With the code `invalid_field`, if a field is unknown, missing or invalid.
  */
-export async function sign(schema, chainId, key, transaction) {
+export async function sign(schema, chainId, key, transaction, ...surplus) {
+  rejectSurplus(surplus, "sign(schema, chainId, key, { idempotency_key, ... })");
   const signer = await toSigner(key);
   const { body, message, publicKey } = encodeBody(schema, chainId, signer, transaction);
   const signature = new Uint8Array(await signer.sign(message));
@@ -269,7 +280,8 @@ export class Client {
    * @param options `chainId` makes the client refuse to sign for any other network. `timeoutMs`
    *   limits each request, and the time for which {@link Client#send} retries.
    */
-  constructor(url, options = {}) {
+  constructor(url, options = {}, ...surplus) {
+    rejectSurplus(surplus, "new Client(url, { chainId, timeoutMs })");
     validateKeys(options, ["chainId", "timeoutMs"], "options");
     const { chainId, timeoutMs = 30_000 } = options;
     if ("chainId" in options) toWire(chainId, BYTES_32, "chainId");
@@ -290,7 +302,8 @@ export class Client {
    *   The code is `unreachable` if there is no response, and `unexpected_response` if the response
    *   does not come from a node, such as the error page of a proxy.
    */
-  async request(path, body) {
+  async request(path, body, ...surplus) {
+    rejectSurplus(surplus, "request(path, body); only send and sign take an idempotency key");
     const options = {};
     if (body !== undefined) {
       options.method = "POST";
@@ -369,7 +382,8 @@ export class Client {
    *   transaction expires. It is measured on this device's clock, except on a development network,
    *   whose clock can move.
    */
-  async sign(key, sender, operations, options = {}) {
+  async sign(key, sender, operations, options = {}, ...surplus) {
+    rejectSurplus(surplus, "sign(key, sender, operations, { idempotencyKey, memo })");
     const { schema, chainId, transaction } = await this.#draft(sender, operations, options);
     return sign(schema, chainId, key, transaction);
   }
@@ -399,7 +413,8 @@ export class Client {
    *   that the transaction `originalId` carried out the request earlier: this one is not a new
    *   payment, and the request must not be signed again.
    */
-  async submit(signed) {
+  async submit(signed, ...surplus) {
+    rejectSurplus(surplus, "submit(signed), and give an idempotency key to sign");
     validateKeys(signed, ["id", "tx"], "signed");
     const outcome = await this.request("/v1/transactions?wait=finalized", { tx: signed.tx });
     if (outcome.status === "duplicate") {
@@ -429,7 +444,8 @@ export class Client {
    *   another request, `outcome_unknown` if the transaction `transactionId` may still take effect
    *   or may have done so, or the code with which that transaction was rejected or failed.
    */
-  async send(key, sender, operations, options = {}) {
+  async send(key, sender, operations, options = {}, ...surplus) {
+    rejectSurplus(surplus, "send(key, sender, operations, { idempotencyKey, memo })");
     validateKeys(options, ["memo", "validForMs", "idempotencyKey", "secretIsPublic"], "options");
     const { secretIsPublic, ...signingOptions } = options;
     const { idempotencyKey, memo = "" } = signingOptions;

@@ -101,6 +101,29 @@ test("an invalid argument is rejected with its path", async () => {
   for (const [message, call] of cases) await assert.rejects(call, { ...INVALID, message });
 });
 
+test("an idempotency key is refused wherever it would be ignored", async () => {
+  const stray = { idempotencyKey: "A" };
+  const operations = [payment("1")];
+  const signed = await client.sign(key, key.address, operations);
+  const fields = { sender: key.address, nonce: 1n, until_ms: Date.now(), operations, memo: "" };
+  const calls = [
+    () => client.send(key, key.address, operations, { memo: "rent" }, stray),
+    () => client.send(key, key.address, operations, undefined, "A"),
+    () => client.send(key, key.address, [{ ...payment("1"), ...stray }]),
+    () => client.send({ ...key, ...stray }, key.address, operations),
+    () => client.send({ ...signer, ...stray }, signer.address, operations),
+    () => client.sign(key, key.address, operations, {}, stray),
+    () => client.submit(signed, stray),
+    () => client.submit({ ...signed, ...stray }),
+    () => client.request("/v1/transactions", { tx: signed.tx }, stray),
+    () => mbi.sign(schema, "00".repeat(32), key, fields, stray),
+    () => mbi.sign(schema, "00".repeat(32), key, { ...fields, ...stray }),
+    async () => new Client(client.url, stray),
+    async () => new Client(client.url, {}, stray),
+  ];
+  for (const call of calls) await assert.rejects(call, INVALID, String(call));
+});
+
 test("the basic encoders reject what they cannot represent", () => {
   for (const value of [-2, -33, 1.5, NaN, 2 ** 53, 2n ** 64n, undefined, {}, "\ud800", Array(1)]) {
     assert.throws(() => pack(value), INVALID, inspect(value));
