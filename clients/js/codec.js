@@ -18,15 +18,21 @@ export class MbiError extends Error {
 
 // --- Validation ----------------------------------------------------------------------------------
 
-const QUOTED_CHARACTERS_MAX = 64;
+/** A longer value is never quoted, because it could be a misplaced private key or secret. */
+const QUOTED_CHARACTERS_MAX = 24;
 
 /** Throw unless `isValid`. `path` names the value, such as `operations[0].amount`. */
 export function expect(isValid, path, expected, value) {
   if (isValid) return;
-  let shown = String(Object(value) === value ? Object.prototype.toString.call(value) : value);
-  if (typeof value === "string") shown = JSON.stringify(value.slice(0, QUOTED_CHARACTERS_MAX));
-  if (typeof value === "bigint") shown = `${value}n`;
-  throw new MbiError("invalid_field", `${path}: expected ${expected}, got ${shown}`);
+  throw new MbiError("invalid_field", `${path}: expected ${expected}, got ${describe(value)}`);
+}
+
+function describe(value) {
+  if (Object(value) === value) return Object.prototype.toString.call(value);
+  const text = String(value);
+  if (text.length > QUOTED_CHARACTERS_MAX) return `a ${typeof value} of ${text.length} characters`;
+  if (typeof value === "string") return JSON.stringify(value);
+  return typeof value === "bigint" ? `${text}n` : text;
 }
 
 /** Return whether a value is an object literal. A Map or a class would hide its fields. */
@@ -372,9 +378,9 @@ export function toWire(value, type, path = "$") {
 }
 
 function bytesToWire(value, { max_length: size }, path) {
-  const isValid = isHex(value) && value.length === 2 * size;
-  expect(isValid, path, `${2 * size} lower-case hex digits`, value);
-  return unhex(value);
+  if (isHex(value) && value.length === 2 * size) return unhex(value);
+  // Even a short value is not quoted, because the field can be the secret of a hash lock.
+  throw new MbiError("invalid_field", `${path}: expected ${2 * size} lower-case hex digits`);
 }
 
 function decimalToWire(value, { minimum, maximum }, path) {

@@ -150,6 +150,30 @@ test("an invalid key is rejected without being quoted", async () => {
   }
 });
 
+test("no error quotes a malformed secret or a misplaced private key", async () => {
+  const { secret } = key;
+  const send = (operation, options) => client.send(key, key.address, [operation], options);
+  const claim = (text) => send({ type: "affirm_settlement", settlement: secret, secret: text });
+  const base64 = Buffer.from(secret, "hex").toString("base64");
+  const calls = [[() => claim("open sesame"), "sesame"]];
+  for (const value of [`0x${secret}`, secret.toUpperCase() + "\n", base64, BigInt(`0x${secret}`)]) {
+    const part = String(value).slice(4, 20);
+    calls.push(
+      [() => claim(value), part],
+      [() => client.send(key, value, [payment("1")]), part],
+      [() => client.send(key, key.address, value), part],
+      [() => send(payment(value)), part],
+      [() => send(payment("1"), { validForMs: value }), part],
+      [async () => mbi.unhex(value), part],
+    );
+  }
+  for (const [call, part] of calls) {
+    const error = await call().then(assert.fail, (caught) => caught);
+    assert.equal(error.code, "invalid_field");
+    assert.ok(!inspect(error).includes(part), error.message);
+  }
+});
+
 // --- Outside signers -----------------------------------------------------------------------------
 
 /** Return a signer whose WebCrypto key cannot be exported. It counts its `signatures`. */
