@@ -330,6 +330,7 @@ export function parseAddress(address, path = "address") {
 // --- Values of the wire schema -------------------------------------------------------------------
 
 const DECIMAL = /^(0|[1-9][0-9]{0,19})$/;
+const AMOUNT_MEANING = 'in minor units (with two decimals, 12.50 is "1250")';
 const ASSET_ID = /^[a-z][a-z0-9-]{1,31}\/[A-Z][A-Z0-9.]{0,11}$/;
 const TITLE_REFERENCE = /^[A-Z0-9]( ?[A-Z0-9.()/-])*$/;
 const TITLE_REFERENCE_BYTES_MAX = 64;
@@ -383,10 +384,10 @@ function bytesToWire(value, { max_length: size }, path) {
   throw new MbiError("invalid_field", `${path}: expected ${2 * size} lower-case hex digits`);
 }
 
-function decimalToWire(value, { minimum, maximum }, path) {
+function decimalToWire(value, { minimum, maximum, meaning = AMOUNT_MEANING }, path) {
   const isDecimal = typeof value === "string" && DECIMAL.test(value);
   const isValid = isDecimal && BigInt(minimum) <= BigInt(value) && BigInt(value) <= BigInt(maximum);
-  expect(isValid, path, `a decimal string from ${minimum} to ${maximum}`, value);
+  expect(isValid, path, `a string of digits from ${minimum} to ${maximum}, ${meaning}`, value);
   return BigInt(value);
 }
 

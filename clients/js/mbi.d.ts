@@ -112,6 +112,7 @@ export class Client {
     operations: readonly Operation[],
     options?: SigningOptions,
   ): Promise<SignedTransaction>;
+  /** This does not protect the secret of a hash lock. Use `send` for a claim. */
   submit(signed: SignedTransaction): Promise<Outcome>;
   send(
     key: Key | Signer,

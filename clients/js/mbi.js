@@ -51,7 +51,8 @@ const integer = (minimum, maximum) => ({ kind: "integer", minimum, maximum });
 const list = (item, maximum) => ({ kind: "list", item, min_length: 1, max_length: maximum });
 const ADDRESS = { kind: "address" };
 const BYTES_32 = { kind: "bytes", max_length: 32 };
-const NONCE = { kind: "decimal", minimum: "0", maximum: String(2n ** 64n - 1n) };
+const NONCE_MAX = String(2n ** 64n - 1n);
+const NONCE = { kind: "decimal", minimum: "0", maximum: NONCE_MAX, meaning: "or a BigInt" };
 const TIME = integer(0, Number.MAX_SAFE_INTEGER);
 const MEMO = { kind: "text", min_length: 0, max_length: 256 };
 const WEIGHTED_KEY = {
@@ -377,7 +378,7 @@ export class Client {
    * @param sender The address of the sending account.
    * @param operations The operations in their JSON form, for example
    *   `{ type: "transfer", to, asset, amount: "100" }`. Amounts are strings that count the
-   *   asset's smallest unit: with two decimals, "100" means 1.00.
+   *   asset's minor units: with two decimals, "100" means 1.00.
    * @param options `memo` and `idempotencyKey` are public text. `validForMs` is the time until the
    *   transaction expires. It is measured on this device's clock, except on a development network,
    *   whose clock can move.
@@ -407,6 +408,9 @@ export class Client {
   /**
    * Submit a signed transaction and wait up to 10 seconds for it to become final.
    * Submitting the same transaction again is always safe: it is executed at most once.
+   *
+   * This does not protect the secret of a hash lock: a claim that fails still publishes it.
+   * Use {@link Client#send} for a claim.
    * @returns The outcome. Check its `status`: only `finalized` means success, and `pending` means
    *   that the transaction was not yet final when the wait ended.
    * @throws {MbiError} If the node rejects the transaction. The code `idempotency_duplicate` means
@@ -486,6 +490,7 @@ export class Client {
       if (code !== "expired" || performance.now() >= deadlineMs) {
         const failure = status === "failed" ? await this.#explainFailure(signed.id, height) : null;
         let message = `the transaction did not take effect: ${failure ?? detail ?? code}`;
+        if (code === "expired") message += `; check this device's clock: ${new Date().toJSON()}`;
         if (idempotencyKey) message += "; this does not cancel other attempts with the same key";
         throw new MbiError(code, message, { transactionId: signed.id });
       }

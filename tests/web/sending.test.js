@@ -76,6 +76,7 @@ test("an invalid argument is rejected with its path", async () => {
   const send = (operations, options) => client.send(key, alice.address, operations, options);
   const cases = [
     [/operations\[1\]\.amount.*"-25000"/, () => send([payment("1"), payment("-25000")])],
+    [/operations\[0\]\.amount.*minor units.*"1250"/, () => send([payment("12.50")])],
     [/operations\[0\]\.asset.*issuer\/MYR/, () => send([{ ...payment("1"), asset: "MYR" }])],
     [/operations\[0\]\.memo: unknown/, () => send([{ ...payment("1"), memo: "rent" }])],
     [/operations\[0\]: /, () => send(Array(1))],
@@ -371,6 +372,19 @@ test("only a development network's clock decides when a transaction expires", as
     const [, , , untilMs] = mbi.unpack(mbi.unhex(tx));
     assert.equal(untilMs > nodeTimeMs, dev);
   }
+});
+
+test("a client whose clock is slow is told to check it", async (context) => {
+  const status = JSON.stringify({ ...(await client.request("/v1/status")), dev: false });
+  const proxy = await startProxy(context, client.url);
+  proxy.intercept = (request, response, pass) => {
+    if (request.method === "POST") context.mock.method(performance, "now", () => Infinity);
+    return request.url === "/v1/status" ? response.end(status) : pass();
+  };
+  const slowMs = Date.now() - 300_000;
+  context.mock.method(Date, "now", () => slowMs);
+  const expected = { code: "expired", message: /this device's clock/ };
+  await assert.rejects(pay(new Client(proxy.url), "1"), expected);
 });
 
 // --- TypeScript ----------------------------------------------------------------------------------
