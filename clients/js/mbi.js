@@ -215,6 +215,8 @@ function encodeBody(schema, chainId, signer, transaction) {
 /** The errors with which a node rejects a request of any kind without processing it. */
 const RATE_LIMIT_CODES = ["rate_limited", "too_many_connections"];
 const RATE_LIMIT_RETRIES = 3;
+/** By default, a node lets one client have 64 requests in progress. */
+const IN_FLIGHT_MAX = 32;
 const RETRY_AFTER_S_MAX = 10;
 /** The pause before `send` submits a transaction again, unless the node asks for another one. */
 const RESUBMIT_AFTER_MS = 500;
@@ -268,12 +270,36 @@ function parseJson(bytes) {
   }
 }
 
-/** A client for the HTTP API of one node. */
+/** Runs a limited number of tasks at once. The other tasks wait in their order of arrival. */
+class Slots {
+  #free = IN_FLIGHT_MAX;
+  #waiting = [];
+
+  async run(task) {
+    if (this.#free > 0) this.#free -= 1;
+    else await new Promise((resolve) => this.#waiting.push(resolve));
+    try {
+      return await task();
+    } finally {
+      const startNext = this.#waiting.shift();
+      if (startNext) startNext();
+      else this.#free += 1;
+    }
+  }
+}
+
+/**
+ * A client for the HTTP API of one node. It has at most 32 requests in flight, and further calls
+ * wait for their turn. That wait does not count towards `timeoutMs`.
+ */
 export class Client {
   #headers;
   #chainId;
   #timeoutMs;
   #schema;
+  #requestSlots = new Slots();
+  /** A transaction is signed only in its turn, so that it cannot expire in the queue. */
+  #sendingSlots = new Slots();
 
   /**
    * @param url The node's base URL. Behind a proxy it can have a path, and a user name and
@@ -324,8 +350,9 @@ export class Client {
   async #fetch(path, options) {
     // Without the slash, the path would extend the host name, and the credentials would go there.
     expect(typeof path === "string" && path.startsWith("/"), "path", "a path such as /v1/…", path);
+    const fetchOnce = () => this.#fetchOnce(path, options);
     for (let retries = 0; ; retries += 1) {
-      const { response, bytes } = await this.#fetchOnce(path, options);
+      const { response, bytes } = await this.#requestSlots.run(fetchOnce);
       if (response.ok) return bytes;
       const problem = parseJson(bytes);
       if (typeof problem?.code !== "string") throw this.#unexpectedResponse(response.status);
@@ -358,7 +385,11 @@ export class Client {
 
   /** Get the binary layout of operations, events and records. It is cached after the first call. */
   async schema() {
-    this.#schema ??= await this.request("/v1/schema");
+    // The promise is cached, so that concurrent calls share one request.
+    this.#schema ??= this.request("/v1/schema").catch((error) => {
+      this.#schema = undefined;
+      throw error;
+    });
     return this.#schema;
   }
 
@@ -451,24 +482,29 @@ export class Client {
   async send(key, sender, operations, options = {}, ...surplus) {
     rejectSurplus(surplus, "send(key, sender, operations, { idempotencyKey, memo })");
     validateKeys(options, ["memo", "validForMs", "idempotencyKey", "secretIsPublic"], "options");
-    const { secretIsPublic, ...signingOptions } = options;
+    // The caller could change its objects while this call waits, but all attempts must be the same.
+    const ownOptions = { ...options };
+    operationsToWire(await this.schema(), operations);
+    const ownOperations = structuredClone(operations);
+    return this.#sendingSlots.run(() => this.#send(key, sender, ownOperations, ownOptions));
+  }
+
+  async #send(key, sender, operations, { secretIsPublic, ...signingOptions }) {
     const { idempotencyKey, memo = "" } = signingOptions;
     const deadlineMs = performance.now() + this.#timeoutMs;
     const wireOperations = operationsToWire(await this.schema(), operations);
-    // The caller could change its objects while this call waits, but all attempts must be the same.
-    const ownOperations = structuredClone(operations);
     const encodedRequest = pack([wireOperations, toWire(memo, MEMO, "memo")]);
     const requestHash = hex(await taggedHash("MBI-REQUEST-v1", encodedRequest));
     const findOriginal = async () =>
       idempotencyKey ? this.#findOriginal(sender, idempotencyKey, requestHash) : null;
 
-    let signed = await this.sign(key, sender, ownOperations, signingOptions);
-    if (secretIsPublic !== true && ownOperations.some(isClaim)) {
+    let signed = await this.sign(key, sender, operations, signingOptions);
+    if (secretIsPublic !== true && operations.some(isClaim)) {
       // The simulation blanks the secret, so it would take a true repeat for a conflict.
       const earlier = await findOriginal();
       if (earlier) return earlier;
       try {
-        await this.#checkClaims(key, sender, ownOperations, signingOptions);
+        await this.#checkClaims(key, sender, operations, signingOptions);
       } catch (error) {
         const concurrent = error.code === "idempotency_conflict" && (await findOriginal());
         if (concurrent) return concurrent;
@@ -495,7 +531,7 @@ export class Client {
         throw new MbiError(code, message, { transactionId: signed.id });
       }
       await sleep(RESUBMIT_AFTER_MS);
-      signed = await this.sign(key, sender, ownOperations, signingOptions);
+      signed = await this.sign(key, sender, operations, signingOptions);
     }
   }
 

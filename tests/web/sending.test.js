@@ -330,6 +330,44 @@ test("a call that never gets an outcome says that the outcome is unknown", async
 
 // --- Connections ---------------------------------------------------------------------------------
 
+test("many calls at once have at most 32 requests in flight", async (context) => {
+  const realFetch = fetch;
+  let [inFlight, peak] = [0, 0];
+  const { mock } = context.mock.method(globalThis, "fetch", (...parameters) => {
+    inFlight += 1;
+    peak = Math.max(peak, inFlight);
+    return realFetch(...parameters).finally(() => (inFlight -= 1));
+  });
+  const busy = new Client(client.url);
+  const many = (call) => Promise.all(Array.from({ length: 70 }, call));
+  const read = () => assert.rejects(busy.request("/v1/missing"), { status: 404 });
+  const payAndRead = () => Promise.all([many(() => pay(busy, "1")), many(read)]);
+  assert.equal(await amountPaidDuring(payAndRead), 70n);
+  assert.equal(peak, 32);
+  assert.equal(mock.calls.filter((call) => call.arguments[0].endsWith("/v1/schema")).length, 1);
+});
+
+test("a payment that waits for its turn is not signed yet, so it cannot expire", async () => {
+  let [signed, ended, peak] = [0, 0, 0];
+  function sign(message) {
+    signed += 1;
+    peak = Math.max(peak, signed - ended);
+    return signer.sign(message);
+  }
+  const send = () => client.send({ ...signer, sign }, signer.address, [payment("1")]);
+  await Promise.all(Array.from({ length: 40 }, () => send().then(() => (ended += 1))));
+  assert.ok(peak <= 32, `${peak} transactions were signed and unfinished`);
+});
+
+test("a failed download of the schema is not cached", async (context) => {
+  const proxy = await startProxy(context, client.url);
+  const fresh = new Client(proxy.url);
+  proxy.intercept = badGateway;
+  await assert.rejects(fresh.schema(), { code: "unexpected_response" });
+  proxy.intercept = null;
+  assert.deepEqual(await fresh.schema(), schema);
+});
+
 test("credentials reach a proxy under a sub-path, and are never printed", async (context) => {
   const proxy = await startProxy(context, client.url);
   const password = "s3cret/@é";
