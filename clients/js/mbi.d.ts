@@ -120,6 +120,8 @@ export class Client {
     operations: readonly Operation[],
     options?: SendingOptions,
   ): Promise<Receipt>;
+  /** Use up an idempotency key, so that its request can never take effect. */
+  giveUp(key: Key | Signer, sender: string, idempotencyKey: string): Promise<Receipt>;
 }
 
 export function newKey(): Promise<Key>;

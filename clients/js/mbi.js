@@ -138,8 +138,11 @@ async function toSigner(key) {
 const TRANSACTION_VERSION = 1;
 const YEAR_2000_MS = 946_684_800_000;
 const IDEMPOTENCY_KEY = /^[A-Za-z0-9][A-Za-z0-9._:/-]{0,63}$/;
+/** The operations of `giveUp`. Any other empty list is a mistake, which would use up its key. */
+const NO_OPERATIONS = Object.freeze([]);
 
 function operationsToWire(schema, operations) {
+  if (operations === NO_OPERATIONS) return [];
   const anyOperation = { kind: "union", members: schema.operations };
   const wire = toWire(operations, list(anyOperation, OPERATIONS_MAX), "operations");
   for (const [index, operation] of operations.entries()) {
@@ -487,6 +490,38 @@ export class Client {
     operationsToWire(await this.schema(), operations);
     const ownOperations = structuredClone(operations);
     return this.#sendingSlots.run(() => this.#send(key, sender, ownOperations, ownOptions));
+  }
+
+  /**
+   * Make sure that a request can never take effect, for example before you refund it outside the
+   * ledger or from another account.
+   *
+   * This uses up the idempotency key with a transaction that has no operations (protocol section
+   * 2.8), so no refund can be sent under that key afterwards. It is safe to repeat. Never give up a
+   * submitted claim of a hash lock, whose secret is already out.
+   * @param key The result of {@link newKey}, or an outside signer as for {@link sign}.
+   * @param sender The address of the account that sent the request.
+   * @param idempotencyKey The request's idempotency key.
+   * @returns The receipt of giving up: no request with this key has taken effect, or ever will.
+   *   Like any receipt, it is the node's word.
+   * @throws {MbiError} `idempotency_conflict` if it is too late, because the transaction
+   *   `originalId` has succeeded with this key. `outcome_unknown` if the key may not be given up:
+   *   do not refund, and repeat this call. Otherwise `invalid_field` or `wrong_chain`.
+   */
+  async giveUp(key, sender, idempotencyKey, ...surplus) {
+    rejectSurplus(surplus, "giveUp(key, sender, idempotencyKey)");
+    const options = { idempotencyKey: idempotencyKeyToWire(idempotencyKey, "idempotencyKey") };
+    try {
+      return await this.#sendingSlots.run(() => this.#send(key, sender, NO_OPERATIONS, options));
+    } catch (error) {
+      const isClear = ["idempotency_conflict", "invalid_field", "wrong_chain"].includes(error.code);
+      if (isClear || !(error instanceof MbiError)) throw error;
+      // Other errors would say that nothing happened, and so invite a refund.
+      const message =
+        `the idempotency key ${idempotencyKey} may not be given up yet, so its request may still ` +
+        `take effect; do not refund it, and repeat this call: ${error.message}`;
+      throw new MbiError("outcome_unknown", message, { cause: error });
+    }
   }
 
   async #send(key, sender, operations, { secretIsPublic, ...signingOptions }) {

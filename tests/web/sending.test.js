@@ -276,6 +276,27 @@ test("a failed transaction does not use up its key", async () => {
   assert.equal((await pay(client, "1", options)).replayed, false);
 });
 
+test("a key that is given up can never pay, and a key that has paid cannot be given up", async () => {
+  const [unused, used] = [randomUUID(), randomUUID()];
+  const giveUp = (...rest) => client.giveUp(key, key.address, ...rest);
+  const receipt = await giveUp(unused);
+  assert.equal(receipt.replayed, false);
+  assert.deepEqual(await giveUp(unused), { ...receipt, replayed: true });
+  const conflict = ({ id }) => ({ code: "idempotency_conflict", originalId: id });
+  await assert.rejects(pay(client, "1", { idempotencyKey: unused }), conflict(receipt));
+  const paid = await pay(client, "1", { idempotencyKey: used });
+  await assert.rejects(giveUp(used), conflict(paid));
+  for (const rest of [[], [""], [{ idempotencyKey: "A" }], ["A", { memo: "rent" }]]) {
+    await assert.rejects(giveUp(...rest), INVALID);
+  }
+});
+
+test("a failure to give up a key is an unknown outcome, which forbids a refund", async () => {
+  const unknown = { code: "outcome_unknown", message: /do not refund/ };
+  await assert.rejects(client.giveUp(await newKey(), key.address, "A"), unknown);
+  await assert.rejects(new Client("http://127.0.0.1:1").giveUp(key, key.address, "A"), unknown);
+});
+
 function respondWithProblem(response, status, code) {
   response.writeHead(status).end(JSON.stringify({ code, detail: code }));
 }

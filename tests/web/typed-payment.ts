@@ -18,6 +18,10 @@ export function payWithSigner(client: Client, sign: () => Promise<ArrayBuffer>):
   return client.send({ publicKey: "", sign }, "", []);
 }
 
+export async function giveUp(client: Client, sender: string): Promise<Receipt> {
+  return client.giveUp(await newKey(), sender, "TYPED-1");
+}
+
 export async function mistakes(client: Client, trusted: Trusted, to: string): Promise<void> {
   const key = await newKey();
   const asset = "issuer/MYR";
