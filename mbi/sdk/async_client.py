@@ -174,14 +174,18 @@ class AsyncClient:
     async def _run(self, steps: Steps[T]) -> T:
         """Perform all steps of a generator, and return its return value."""
         with closing(steps):
-            result = None
-            while True:
-                try:
-                    step = steps.send(result)
-                except StopIteration as stop:
-                    value: T = stop.value
-                    return value
-                result = await self._perform(step)
+            try:
+                step = next(steps)
+                while True:
+                    try:
+                        result = await self._perform(step)
+                    except Exception as error:  # Only the generator knows what was sent.
+                        step = steps.throw(error)
+                    else:
+                        step = steps.send(result)
+            except StopIteration as stop:
+                value: T = stop.value
+                return value
 
     async def _iterate(self, steps: Steps[None]) -> AsyncGenerator[Any, None]:
         """Perform the steps of a generator, and yield the item of each ``Emit`` step."""

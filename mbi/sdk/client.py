@@ -301,14 +301,18 @@ class Client:
     def _run(self, steps: Steps[T]) -> T:
         """Perform all steps of a generator, and return its return value."""
         with closing(steps):
-            result = None
-            while True:
-                try:
-                    step = steps.send(result)
-                except StopIteration as stop:
-                    value: T = stop.value
-                    return value
-                result = self._perform(step)
+            try:
+                step = next(steps)
+                while True:
+                    try:
+                        result = self._perform(step)
+                    except Exception as error:  # Only the generator knows what was sent.
+                        step = steps.throw(error)
+                    else:
+                        step = steps.send(result)
+            except StopIteration as stop:
+                value: T = stop.value
+                return value
 
     def _iterate(self, steps: Steps[None]) -> Generator[Any, None, None]:
         """Perform the steps of a generator, and yield the item of each ``Emit`` step."""
@@ -453,6 +457,7 @@ class Account:
                 hash lock. Nothing was sent.
             Unreachable: No node accepted any transaction in time.
             OutcomeUnknown: Some outcomes are unknown. The error's ``results`` has the known ones.
+                Once anything may have been sent, it replaces any other error, such as a signer's.
         """
         results: list[Receipt | TransactionError] = self._run(self._sender.send_many(requests))
         return results

@@ -231,7 +231,12 @@ class NodePool:
         has_own_min_height = "min_height" in call.query or "min_height=" in call.path
         if self.min_height and call.path.startswith("/v1/") and not has_own_min_height:
             query = {"min_height": self.min_height}
-        result = yield _to_exchange(node, call, query, self._response_timeout_s() + call.wait_s)
+        exchange = _to_exchange(node, call, query, self._response_timeout_s() + call.wait_s)
+        try:
+            result = yield exchange
+        except Exception:  # For example, the signal handler of a task's time limit has raised it.
+            call.was_unanswered = True
+            raise
         if isinstance(result, Response):
             self.observe_height(_integer_header(result, "mbi-height"))
         return _decode(node, call, result)

@@ -24,7 +24,7 @@ from __future__ import annotations
 import time
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -128,11 +128,11 @@ class Sender:
             return _require_receipt(result)
         except (UsageError, IdempotencyConflict):
             raise
-        except MbiError as error:
+        except Exception as error:
             # Other errors would say that nothing happened, and so invite a refund.
             raise OutcomeUnknown(
                 f"the idempotency key {idempotency_key} may not be given up yet, so its request "
-                f"may still take effect; do not refund it, and repeat this call: {error}"
+                f"may still take effect; do not refund it, and repeat this call: {_describe(error)}"
             ) from error
 
     def _prepare(self, request: Request) -> Steps[_Submission]:
@@ -208,13 +208,13 @@ def _complete_all(pool: NodePool, submissions: Sequence[_Submission]) -> Steps[l
     try:
         for batch in _split_into_batches(submissions):
             yield from _Batch(pool, batch).complete()
-    except MbiError as error:
+    except Exception as error:  # A custom signer can raise anything.
         unresolved = [item for item in submissions if item.result is None]
         ids = [item.transaction.id for item in unresolved if item.may_take_effect]
         has_nothing_happened = not ids and len(unresolved) == len(submissions)
         if has_nothing_happened:
             raise  # The outcome is known, so the cause itself is the most useful error.
-        if len(submissions) == 1:
+        if len(submissions) == 1 and ids:
             summary = f"the outcome of transaction {ids[0]} is unknown"
         else:
             summary = f"{len(unresolved)} of {len(submissions)} requests have no result yet"
@@ -223,11 +223,15 @@ def _complete_all(pool: NodePool, submissions: Sequence[_Submission]) -> Steps[l
         else:
             advice = "repeating a request that has no idempotency key can make it take effect twice"
         raise OutcomeUnknown(
-            f"{summary}: {error}; {advice}",
+            f"{summary}: {_describe(error)}; {advice}",
             transaction_ids=ids,
             results=[item.result for item in submissions],
         ) from error
     return [item.result for item in submissions if item.result is not None]
+
+
+def _describe(error: Exception) -> str:
+    return str(error) if isinstance(error, MbiError) else f"{type(error).__name__}: {error}"
 
 
 def _split_into_batches(submissions: Sequence[_Submission]) -> Iterable[list[_Submission]]:
@@ -242,6 +246,16 @@ def _split_into_batches(submissions: Sequence[_Submission]) -> Iterable[list[_Su
             size_bytes = 0
     if batch:
         yield batch
+
+
+def _require_outcomes(call: Call, response: Any, count: int) -> list[Json]:
+    """Return the outcomes of a batch. A response without all of them counts as lost."""
+    match response:
+        case {"items": list(items)} if len(items) == count:
+            if all(isinstance(item, dict) and "status" in item for item in items):
+                return items
+    call.was_unanswered = True
+    raise Unreachable("the response lacks the outcomes of the transactions; check any proxy")
 
 
 class _Batch:
@@ -323,7 +337,8 @@ class _Batch:
             needs_ready_node=True,
         )
         try:
-            outcomes = (yield from self._pool.send(call))["items"]
+            response = yield from self._pool.send(call)
+            outcomes = _require_outcomes(call, response, count=len(submissions))
         finally:
             # If the response to any attempt was lost, that node may have accepted the transactions.
             for submission in submissions:

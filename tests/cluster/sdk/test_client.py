@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import signal
 import ssl
+import threading
 import time
 import traceback
 from base64 import b64encode
@@ -228,6 +230,63 @@ def test_unknown_outcome_has_the_ids_and_the_partial_results(
     assert [type(result) for result in unknown.value.results] == [mbi.Receipt, *[type(None)] * 2]
     (transaction_id,) = unknown.value.transaction_ids
     assert net.client.get(f"/v1/transactions/{transaction_id}")["status"] != "unknown"
+
+
+class FailingSigner:
+    """A signing service that becomes unreachable after its first signature."""
+
+    def __init__(self, key: mbi.Key) -> None:
+        self.public_key = key.public_key
+        self._keys = [key]
+
+    def sign(self, message: bytes) -> bytes:
+        if not self._keys:
+            raise ConnectionError("no route")
+        return self._keys.pop().sign(message)
+
+
+def test_failure_of_a_signer_loses_no_receipt(
+    net: Devnet, connect: Connect, payee: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("mbi.sdk.sending.BATCH_TRANSACTIONS_MAX", 1)
+    alice = connect(*net.urls).account(FailingSigner(net.key("alice")))
+    with pytest.raises(mbi.OutcomeUnknown, match="ConnectionError: no route") as unknown:
+        alice.send_many([payment(payee)] * 2)
+    assert [type(result) for result in unknown.value.results] == [mbi.Receipt, type(None)]
+    with pytest.raises(ConnectionError):  # Nothing was sent.
+        alice.pay(payee, "1", MYR)
+    with pytest.raises(mbi.OutcomeUnknown, match="do not refund"):
+        alice.give_up(new_key())
+
+
+@pytest.mark.parametrize("items", [None, [], [{}]])
+def test_garbled_response_to_a_payment_is_an_unknown_outcome(
+    net: Devnet, proxy: Proxy, payee: str, items: object
+) -> None:
+    proxy.once(BATCH, editing(items=items))
+    with pytest.raises(mbi.OutcomeUnknown) as unknown:
+        mbi.Client(proxy.url).account(net.key("alice")).pay(payee, "1", MYR)
+    assert net.client.wait(*unknown.value.transaction_ids)["status"] == "finalized"
+
+
+def test_exception_during_a_submission_is_an_unknown_outcome(
+    net: Devnet, proxy: Proxy, payee: str
+) -> None:
+    def exceed_time_limit(*_: object) -> None:
+        raise RuntimeError("time limit")
+
+    def interrupt(request: Incoming) -> None:
+        request.forward()
+        signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGUSR1)
+
+    proxy.once(BATCH, interrupt)
+    previous = signal.signal(signal.SIGUSR1, exceed_time_limit)
+    try:
+        with pytest.raises(mbi.OutcomeUnknown, match="time limit") as unknown:
+            mbi.Client(proxy.url).account(net.key("alice")).pay(payee, "1", MYR)
+    finally:
+        signal.signal(signal.SIGUSR1, previous)
+    assert net.client.wait(*unknown.value.transaction_ids)["status"] == "finalized"
 
 
 def test_post_is_not_repeated_after_a_lost_response(connect: Connect, proxy: Proxy) -> None:
