@@ -46,7 +46,8 @@ class Receipt:
     """The transaction id in hex."""
     height: int | None
     """The height of the transaction's block. It is None if the node knows the transaction only by
-    its idempotency key: the node has pruned that block, or the key came with the genesis."""
+    its idempotency key: the node has pruned that block, or the key came with the genesis. It is
+    also None for every replay that ``send_many`` returns."""
     replayed: bool = False
     """Whether an earlier request with the same idempotency key had already taken effect. The other
     fields then describe that earlier transaction."""

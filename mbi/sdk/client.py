@@ -450,7 +450,9 @@ class Account:
         The requests can be executed in any order, and each succeeds or fails on its own.
 
         Returns:
-            The receipt or the error of each request, in the order of the requests.
+            The receipt or the error of each request, in the order of the requests. A receipt that
+            is ``replayed`` has the original's id, but no height and no events. Pass that id to
+            :meth:`Client.receipt` if you need them.
 
         Raises:
             UsageError: A request is invalid, or two share an idempotency key or the secret of a

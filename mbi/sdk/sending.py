@@ -72,6 +72,8 @@ class _Submission(msgspec.Struct, kw_only=True):
     """Whether the caller has turned off rule 5."""
     signers: Sequence[Signer] = ()
     """The signing keys. There are none if the caller has passed in a signed transaction."""
+    reads_original: bool = True
+    """Whether the receipt of a replay gets its height and events, which costs an HTTP request."""
     needs_signing: bool = False
     """Whether a new transaction must be signed: at first, and after the previous one expired."""
     times_signed: int = 0
@@ -108,11 +110,13 @@ class Sender:
         submissions = []
         for index, request in enumerate(requests):
             try:
-                submissions.append((yield from self._prepare(request)))
+                submission = yield from self._prepare(request)
             except UsageError as error:
                 raise UsageError(
                     f"nothing was sent, because of request {index}: {error}"
                 ) from error
+            submission.reads_original = False
+            submissions.append(submission)
         keys = Counter(item.transaction.idempotency_key for item in submissions)
         for key, count in keys.items():
             if key is not None and count > 1:
@@ -437,6 +441,8 @@ class _Batch:
         if outcome["status"] == "duplicate":
             original_id = outcome["original_id"]
             is_replay = original_id != submission.transaction.id
+            if is_replay and not submission.reads_original:
+                return Receipt(id=original_id, height=None, replayed=True)
             return (
                 yield from queries.original_receipt(self._pool, original_id, replayed=is_replay)
             )

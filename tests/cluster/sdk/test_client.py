@@ -114,6 +114,16 @@ def test_receipts_of_a_large_batch_are_read_in_pages(net: Devnet, proxy: Proxy, 
     assert len(proxy.seen) < len(amounts) // 2
 
 
+def test_repeated_batch_needs_no_request_per_receipt(
+    net: Devnet, connect: Connect, proxy: Proxy, payee: str
+) -> None:
+    requests = [payment(payee, key=new_key()) for _ in range(30)]
+    originals: list[Any] = net.account("alice").send_many(requests)
+    replays = connect(proxy.url).account(net.key("alice")).send_many(requests)
+    assert replays == [mbi.Receipt(id=item.id, height=None, replayed=True) for item in originals]
+    assert len(proxy.seen) < 10
+
+
 def test_unregistered_sender_is_rejected(net: Devnet, payee: str) -> None:
     with pytest.raises(mbi.TransactionRejected) as rejection:
         net.client.account(mbi.Key.generate()).pay(payee, "1", MYR)
