@@ -228,6 +228,16 @@ def test_transactions_that_expire_on_arrival_are_not_signed_forever(
     assert len(proxy.bodies(BATCH)) == 2
 
 
+def test_slow_clock_is_named(
+    net: Devnet, connect: Connect, proxy: Proxy, payee: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    proxy.always("/v1/status", editing(dev=False))  # The client then uses its own clock.
+    an_hour_ago_ns = time.time_ns() - 3600 * 10**9
+    monkeypatch.setattr(time, "time_ns", lambda: an_hour_ago_ns)
+    with pytest.raises(mbi.TransactionRejected, match=r"expired: .* check the clock"):
+        connect(proxy.url).account(net.key("alice")).pay(payee, "1", MYR)
+
+
 def test_unknown_outcome_has_the_ids_and_the_partial_results(
     net: Devnet, proxy: Proxy, payee: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
