@@ -7,6 +7,7 @@ module needs the optional package ``python-pkcs11``, so it is imported only for 
 from __future__ import annotations
 
 import re
+import threading
 from functools import cache
 from pathlib import Path
 from typing import Final
@@ -19,6 +20,8 @@ from ledger.values import PUBLIC_KEY_BYTES, PublicKey, Signature
 from node.errors import KeyFileError, TokenUnavailable
 
 _URI: Final = re.compile(r"pkcs11:token=([^;?]+);object=([^;?]+)\?module-path=(/[^&\n]+)")
+_LOCK: Final = threading.Lock()
+"""Guards every call of the library, which crashes if threads load a module or share a session."""
 
 
 class HardwareKey(SigningKey):
@@ -42,7 +45,8 @@ class HardwareKey(SigningKey):
             raise KeyFileError("key_file_damaged", path, reason)
         self._token_label, key_label, module_path = map(unquote, match.groups())
         try:
-            self._find_key_pair(self._open_session(module_path, pin), key_label)
+            with _LOCK:
+                self._find_key_pair(self._open_session(module_path, pin), key_label)
         except pkcs11.PKCS11Error as error:
             raise self._unavailable(error) from error
         # A key of another type must fail now, before anyone relies on its public key.
@@ -56,7 +60,8 @@ class HardwareKey(SigningKey):
             TokenUnavailable: The token is absent or has failed.
         """
         try:
-            signature = self._private_key.sign(message, mechanism=pkcs11.Mechanism.EDDSA)
+            with _LOCK:
+                signature = self._private_key.sign(message, mechanism=pkcs11.Mechanism.EDDSA)
         except pkcs11.PKCS11Error as error:
             raise self._unavailable(error) from error
         if not verify(self.public_key, message, Signature(signature)):

@@ -90,6 +90,17 @@ def test_issuer_mints_with_the_command_line_and_the_sdk(
         assert client.get("/v1/assets/bank-one/MYR")["asset"]["supply"] == "100050"
 
 
+def test_threads_load_keys_and_sign_at_once(key_file: Path) -> None:
+    program = f"""
+from concurrent.futures import ThreadPoolExecutor
+import mbi
+def sign(_):
+    return mbi.Key.load({str(key_file)!r}, {PIN.encode()!r}).sign(b"message")
+assert len(set(ThreadPoolExecutor(8).map(sign, range(200)))) == 1
+"""
+    subprocess.run([sys.executable, "-c", program], check=True)  # A crash must not end pytest.
+
+
 def test_running_validator_rotates_its_key_into_a_token_and_stops_without_it(
     consortium: Consortium, tokens: Path
 ) -> None:
