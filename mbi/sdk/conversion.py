@@ -23,6 +23,7 @@ from ledger.values import TITLE_SEPARATOR, name_of
 from mbi import ops
 from mbi.errors import UsageError
 from mbi.sdk.requests import DecimalsUnknown, Request, as_usage_error, minor_units, to_time_ms
+from mbi.sdk.urls import plain_text
 
 _EXPONENT_MAX: Final = 100
 """Limit on the exponent of a Decimal, so that formatting a huge number cannot exhaust memory."""
@@ -45,7 +46,7 @@ def ledger_operations(request: Request, decimals: Mapping[str, int]) -> list[Led
     with as_usage_error():
         for operation in request.operations:
             if isinstance(operation, ops.CreateAsset):  # Later operations may use the new asset.
-                known_decimals[operation.asset] = operation.decimals
+                known_decimals[plain_text(operation.asset)] = operation.decimals
             name = type(operation).__name__
             document = _structure_to_json(
                 operation, path=name, outer_asset="", decimals=known_decimals
@@ -82,7 +83,7 @@ def _structure_to_json(
             this asset, unless ``structure`` has its own field ``asset``.
         decimals: The decimal places of assets, by asset id.
     """
-    asset = str(getattr(structure, "asset", outer_asset))
+    asset = str(plain_text(getattr(structure, "asset", outer_asset)))
     document: dict[str, Any] = {}
     if isinstance(structure, ops.Operation | ops.Change):
         document["type"] = name_of(type(structure))
@@ -111,7 +112,7 @@ def _value_to_json(value: object, path: str, asset: str, decimals: Mapping[str, 
         return [_value_to_json(item, path, asset, decimals) for item in value]
     if isinstance(value, bytes):
         return value.hex()
-    return value
+    return plain_text(value)
 
 
 def _to_minor_units(amount: object, path: str, asset: str, decimals: Mapping[str, int]) -> int:

@@ -11,6 +11,7 @@ from ledger.crypto import SEED_BYTES, SigningKey
 from ledger.instruments.accounts import address_of
 from ledger.values import PublicKey, Signature, format_address
 from mbi.errors import MbiError, UsageError
+from mbi.sdk.urls import plain_text
 from node.errors import KeyFileError
 
 
@@ -111,7 +112,7 @@ def default_address(signer: Signer) -> str:
 def expand_home(path: str | os.PathLike[str]) -> Path:
     """Replace a leading ``~`` by the home directory. Raise :class:`UsageError` if there is none."""
     try:
-        return Path(path).expanduser()
+        return Path(plain_text(path)).expanduser()
     except RuntimeError as error:
         raise UsageError(
             f"the home directory in {path} is unknown; set HOME, or give a path without ~"

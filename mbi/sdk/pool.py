@@ -39,7 +39,7 @@ from mbi.sdk.steps import (
     Sleep,
     Steps,
 )
-from mbi.sdk.urls import NodeUrl, Query, parse_node_url, request_target
+from mbi.sdk.urls import NodeUrl, Query, parse_node_url, plain_text, request_target
 
 TIMEOUT_S: Final = 30.0
 """Default time after which a call gives up if it has made no progress."""
@@ -123,7 +123,7 @@ class NodePool:
             parse_chain_id(chain_id)
         self.nodes = [parse_node_url(url, headers) for url in urls]
         """The nodes, in the order in which they are tried."""
-        self.chain_id = chain_id
+        self.chain_id = plain_text(chain_id)
         """The expected chain id. If none was given, the first node that is checked sets it."""
         self.timeout_s = timeout_s
         self.min_height = 0
@@ -391,7 +391,7 @@ def _is_temporary(status: int) -> bool:
 
 
 def _describe(call: Call) -> str:
-    return f"{call.method} {call.path}"
+    return f"{call.method} {plain_text(call.path)}"
 
 
 def _media_type(response: Response) -> str:

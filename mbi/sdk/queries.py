@@ -37,7 +37,7 @@ from mbi.sdk.pool import Call, NodePool
 from mbi.sdk.requests import validate_address
 from mbi.sdk.steps import MSGPACK, SNAPSHOT, Emit, Read, Sleep, Steps
 from mbi.sdk.transactions import Transaction
-from mbi.sdk.urls import Query
+from mbi.sdk.urls import Query, plain_text
 
 SNAPSHOT_PATH: Final = "/v1/snapshot"
 PAGE_ITEMS_MAX: Final = 100
@@ -142,13 +142,20 @@ def find(pool: NodePool, path: str, **query: str) -> Steps[Json | None]:
 
 def post(pool: NodePool, path: str, document: Any, *, repeatable: bool) -> Steps[Any]:
     """Implement :meth:`mbi.Client.post`."""
-    call = Call(path=path, body=msgspec.json.encode(document), is_repeatable=repeatable)
+    body = msgspec.json.encode(document, enc_hook=_encode_text)
+    call = Call(path=path, body=body, is_repeatable=repeatable)
     try:
         return (yield from pool.send(call))
     except MbiError as error:
         if repeatable or not call.was_unanswered:
             raise
         raise OutcomeUnknown(f"{error}; the request may have taken effect") from error
+
+
+def _encode_text(value: object) -> str:
+    if not isinstance(value, str):
+        raise UsageError(f"a JSON document cannot contain a {type(value).__name__}")
+    return plain_text(value)
 
 
 def download(pool: NodePool, path: str, query: Query) -> Steps[bytes]:
@@ -205,6 +212,7 @@ def to_decimal(pool: NodePool, minor_units: str, asset: str) -> Steps[Decimal]:
 
 def balance(pool: NodePool, address: str, asset: str) -> Steps[Decimal]:
     """Return the available balance of an account, which must be registered."""
+    address, asset = plain_text(address), plain_text(asset)
     validate_address(address)
     yield from decimals(pool, asset)  # This raises UsageError if the asset does not exist.
     page = yield from pool.get(f"/v1/accounts/{address}/balances", asset=asset)
@@ -271,6 +279,7 @@ def pruning_hint(document: Json) -> str | None:
 
 def receipt(pool: NodePool, transaction_id: str) -> Steps[Receipt | None]:
     """Implement :meth:`mbi.Client.receipt`."""
+    transaction_id = plain_text(transaction_id)
     document = yield from transaction(pool, transaction_id)
     if document["status"] == "finalized":
         return to_receipt(document)
@@ -294,6 +303,7 @@ def wait(
     on_delay: Callable[[str], None] | None,
 ) -> Steps[Json]:
     """Implement :meth:`mbi.Client.wait`."""
+    transaction_id = plain_text(transaction_id)
     timeout_s = pool.timeout_s if timeout_s is None else timeout_s
     deadline = time.monotonic() + timeout_s
     pause_s = POLL_FIRST_S

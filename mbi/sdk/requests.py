@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 from ledger.errors import LedgerError
 from ledger.values import UNIX_EPOCH, parse_address
 from mbi.errors import UsageError
+from mbi.sdk.urls import plain_text
 
 if TYPE_CHECKING:
     from mbi import ops
@@ -51,8 +52,8 @@ class Request:
     ) -> None:
         # A frozen dataclass does not allow ordinary assignments.
         object.__setattr__(self, "operations", operations)
-        object.__setattr__(self, "memo", memo)
-        object.__setattr__(self, "idempotency_key", idempotency_key)
+        object.__setattr__(self, "memo", plain_text(memo))
+        object.__setattr__(self, "idempotency_key", plain_text(idempotency_key))
         object.__setattr__(self, "secret_is_public", secret_is_public)
 
 

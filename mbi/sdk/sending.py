@@ -49,6 +49,7 @@ from mbi.sdk.requests import DecimalsUnknown, Request, validate_address
 from mbi.sdk.simulation import check_claims, claims
 from mbi.sdk.steps import MSGPACK, Sleep, Steps
 from mbi.sdk.transactions import Transaction
+from mbi.sdk.urls import plain_text
 
 BATCH_TRANSACTIONS_MAX: Final = 500
 """Limit on the transactions in flight. It is well below the roughly 2,500 pending payments that a
@@ -94,7 +95,7 @@ class Sender:
     """Sends requests for one account. :class:`mbi.Account` documents the behaviour."""
 
     def __init__(self, pool: NodePool, signers: Sequence[Signer], address: str | None) -> None:
-        self.address = default_address(signers[0]) if address is None else address
+        self.address = default_address(signers[0]) if address is None else plain_text(address)
         validate_address(self.address)
         self._pool = pool
         self._signers = signers
@@ -126,6 +127,7 @@ class Sender:
 
     def give_up(self, idempotency_key: str) -> Steps[Receipt]:
         """Send the empty request, which only uses up an idempotency key."""
+        idempotency_key = plain_text(idempotency_key)
         try:
             submission = yield from self._submission((), Request(idempotency_key=idempotency_key))
             (result,) = yield from _complete_all(self._pool, [submission])

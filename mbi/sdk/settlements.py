@@ -24,6 +24,7 @@ from mbi.sdk import queries
 from mbi.sdk.pool import NodePool
 from mbi.sdk.requests import as_usage_error
 from mbi.sdk.steps import Steps
+from mbi.sdk.urls import plain_text
 
 Terms = ProposeSettlement | OrderHold
 """The operation that created a settlement. Its ``source`` is the account that performed it."""
@@ -98,6 +99,7 @@ def settlement(pool: NodePool, settlement_id: str) -> Steps[results.Settlement |
     """Implement :meth:`mbi.Client.settlement`."""
     from mbi import ops  # This import is slow.
 
+    settlement_id = plain_text(settlement_id)
     with as_usage_error():
         parse_hex(settlement_id, "the settlement's id", DIGEST_BYTES)
     response = yield from queries.find(pool, f"/v1/settlements/{settlement_id}")

@@ -23,6 +23,7 @@ from mbi.sdk import queries
 from mbi.sdk.pool import Call, NodePool
 from mbi.sdk.requests import validate_address
 from mbi.sdk.steps import EVENT_STREAM, RESPONSE_BYTES_MAX, Emit, Read, Sleep, Steps, Stream
+from mbi.sdk.urls import plain_text
 
 HEARTBEAT_INTERVAL_S: Final = 3.0
 """The interval at which a node sends a heartbeat, which is a message of the type ``alive``."""
@@ -52,6 +53,7 @@ def events(pool: NodePool, topics: Sequence[str], after: str | None) -> Steps[No
 
 def deposits(pool: NodePool, address: str, after: str | None) -> Steps[None]:
     """Emit an account's deposits forever, from the cursor ``after`` or from the first block."""
+    address = plain_text(address)
     validate_address(address)
     # A deposit includes the memo, which is in the transaction and not in the event. The last
     # fetched transaction is kept, because the next deposit may come from the same transaction.

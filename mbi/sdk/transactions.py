@@ -29,6 +29,7 @@ from mbi.results import Json
 from mbi.sdk.keys import Signer
 from mbi.sdk.pool import parse_chain_id
 from mbi.sdk.requests import Request, as_usage_error, to_time_ms
+from mbi.sdk.urls import plain_text
 
 FILE_BYTES_MAX: Final = 4 * TRANSACTION_BYTES_MAX
 """Maximum size of a transaction's JSON file. Hex doubles the size of the binary encoding, and the
@@ -45,7 +46,7 @@ class Transaction:
 
     def __init__(self, wire: bytes, *, chain_id: str) -> None:
         """Decode a transaction of the given chain, or raise :class:`UsageError`."""
-        self.chain_id = chain_id
+        self.chain_id = plain_text(chain_id)
         self.wire = wire
         """The canonical encoding, in which a missing signature consists of zeros."""
         with as_usage_error():

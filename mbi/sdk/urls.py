@@ -9,12 +9,14 @@ from __future__ import annotations
 import re
 from base64 import b64encode
 from collections.abc import Mapping
-from typing import Final
+from typing import Final, TypeVar, cast
 from urllib.parse import SplitResult, quote, unquote_to_bytes, urlencode, urlsplit
 
 from msgspec import Struct
 
 from mbi.errors import UsageError
+
+T = TypeVar("T")
 
 Query = Mapping[str, str | int | None]
 """The parameters of a query string. Those that are None are left out."""
@@ -26,6 +28,14 @@ _PATH: Final = re.compile(r"[A-Za-z0-9/._~%+-]*")
 would otherwise be read as the host ``user``, the port 12 and the path ``/34@node``."""
 _HOST: Final = re.compile(r"[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*\.?|[0-9a-f:.]*:[0-9a-f:.]*")
 """A host name or an IPv4 address, or else an IPv6 address."""
+
+
+def plain_text(value: T) -> T:
+    """Return an instance of a subclass of ``str`` as a plain ``str``, and other values unchanged.
+
+    The encoders reject subclasses, and formatting a member of an ``Enum`` gives its name.
+    """
+    return cast("T", str.__str__(value)) if isinstance(value, str) else value
 
 
 class NodeUrl(Struct, frozen=True, eq=False):
@@ -50,13 +60,14 @@ def parse_node_url(text: str, headers: Mapping[str, str] | None = None) -> NodeU
     """
     if not isinstance(text, str):
         raise UsageError(f"expected each node URL as a separate string, got {type(text).__name__}")
+    text = plain_text(text)
     parts = _split(text if "://" in text else f"http://{text}")
     if parts is None or not text.isprintable():
         advice = "; percent-encode special characters in credentials" if "@" in text else ""
         raise UsageError(
             f"node URL {_redact(text)!r} must look like http://127.0.0.1:26101{advice}"
         )
-    all_headers = dict(headers or {})
+    all_headers = {plain_text(name): plain_text(value) for name, value in (headers or {}).items()}
     # The HTTP libraries would reject a malformed header too, but their error messages show its
     # value, which may be a secret.
     for name, value in all_headers.items():
@@ -100,7 +111,7 @@ def request_target(path: str, query: Query) -> str:
     if not path.startswith("/"):
         raise UsageError(f"expected a path such as /v1/status, got {_redact(path)!r}")
     target = quote(path, safe="/:%?=&,+")
-    parameters = {name: value for name, value in query.items() if value is not None}
+    parameters = {name: plain_text(value) for name, value in query.items() if value is not None}
     if not parameters:
         return target
     separator = "&" if "?" in target else "?"

@@ -12,6 +12,7 @@ from contextlib import closing
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
+from enum import Enum
 from itertools import islice
 from pathlib import Path
 from typing import Any
@@ -122,6 +123,51 @@ def test_repeated_batch_needs_no_request_per_receipt(
     replays = connect(proxy.url).account(net.key("alice")).send_many(requests)
     assert replays == [mbi.Receipt(id=item.id, height=None, replayed=True) for item in originals]
     assert len(proxy.seen) < 10
+
+
+class Text(str):
+    """Like a member of ``class X(str, Enum)``, it is not formatted as its value."""
+
+    __slots__ = ()
+
+    def __str__(self) -> str:
+        return "Text.NAME"
+
+
+def member(value: str) -> Any:
+    return Enum("Choices", {"NAME": value}, type=str)["NAME"]
+
+
+@pytest.mark.parametrize("text", [Text, member])
+def test_subclass_of_str_counts_as_its_value(
+    net: Devnet, connect: Connect, payee: str, text: Any
+) -> None:
+    start = net.client.latest_cursor()
+    client = connect(
+        text(net.urls[0]), chain_id=text(net.client.chain_id()), headers={text("A"): text("b")}
+    )
+    key = mbi.Key.load(text(f"{net.network.accounts_directory}/alice.pem"))
+    alice = client.account(key, address=text(key.address))
+    receipt = alice.pay(
+        text(payee), text("2"), text(MYR), memo=text("tea"), idempotency_key=text(new_key())
+    )
+    assert client.receipt(text(receipt.id)) == receipt
+    assert client.wait(text(receipt.id))["memo"] == "tea"
+    assert client.balance(text(payee), text(MYR)) == 2
+    assert next(client.deposits(text(payee), after=text(start))).memo == "tea"
+    assert next(client.events(text(f"account:{payee}"), after=text(start))).type == "transferred"
+    assert next(client.items(text(f"/v1/accounts/{payee}/balances"), asset=text(MYR)))
+    assert client.settlement(text("0" * 64)) is None
+    assert alice.give_up(text(new_key()))
+    transaction = mbi.Transaction.build(
+        payment(payee, mbi.MinorUnits(1)),
+        chain_id=text(client.chain_id()),
+        sender=text(key.address),
+        signers=[key.public_key],
+        until=client.now() + timedelta(minutes=1),
+    )
+    document = {text("tx"): text(transaction.wire.hex())}
+    assert client.post(text("/v1/transactions/simulate"), document)["would_succeed"]
 
 
 def test_unregistered_sender_is_rejected(net: Devnet, payee: str) -> None:
