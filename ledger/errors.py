@@ -19,7 +19,35 @@ fault in the node and not in its input.
 from __future__ import annotations
 
 import re
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Final
+
+_KEY_TEXT: Final = re.compile(
+    r"(-----BEGIN [A-Z]|MC4CAQAw|b3BlbnNzaC1r|LS0tLS1CRUdJ)[\w\s+/=\\-]*|pin-value=.*"
+)
+"""Matches PEM, the base64 of a PKCS#8 key, of an OpenSSH key or of PEM, and a PIN in a URI."""
+_RANDOM_TEXT: Final = re.compile(r"[0-9A-Fa-f]{32,}|[A-Za-z0-9+/]{43}=")
+"""Matches a seed or the secret of a hash lock in hex or base64, but also a public id."""
+_QUOTED_CHARACTERS_MAX: Final = 80
+
+
+def hide_keys(text: str) -> str:
+    """Replace every private key and PIN that is recognizable as such by asterisks."""
+    return _KEY_TEXT.sub("***", text)
+
+
+def hide_secrets(text: str) -> str:
+    """Replace keys, and also everything that could be a seed or a secret, by asterisks."""
+    return _RANDOM_TEXT.sub("***", hide_keys(text))
+
+
+def quote_input(value: object) -> str:
+    """Describe a rejected value for an error message, briefly and without a possible secret."""
+    if isinstance(value, str):
+        return repr(hide_secrets(value[:_QUOTED_CHARACTERS_MAX]))
+    is_small_integer = isinstance(value, int) and value.bit_length() <= 64
+    if value is None or is_small_integer or isinstance(value, float):
+        return repr(value)
+    return type(value).__name__
 
 
 def name_of(kind: type) -> str:

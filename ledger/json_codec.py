@@ -38,7 +38,7 @@ from typing import (
 from msgspec import Meta, Struct
 from msgspec.structs import fields
 
-from ledger.errors import InvalidAddress, InvalidField, InvalidName, TooLarge
+from ledger.errors import InvalidAddress, InvalidField, InvalidName, TooLarge, quote_input
 from ledger.operation import Operation
 from ledger.records import Record
 from ledger.registry import AnyOperation
@@ -63,9 +63,6 @@ from ledger.values import (
 S = TypeVar("S", bound=Struct)
 
 _DECIMAL = re.compile(r"0|[1-9][0-9]{0,19}", re.ASCII)
-
-_QUOTED_CHARACTERS_MAX: Final = 64
-"""The length at which a rejected string is cut off in an error message."""
 
 _INTEGER_DIGITS_MAX: Final = 20
 """The number of digits of 2^64 - 1. Longer numbers are rejected because they are slow to parse."""
@@ -291,6 +288,8 @@ def parse_hex(text: object, path: str, size: int) -> bytes:
     data = hex_to_bytes(text)
     if data is not None and len(data) == size:
         return data
+    if isinstance(text, str):  # It is not quoted, because it may be a mistyped secret.
+        raise InvalidField(f"{path}: expected {_describe_hex(size)}, got {len(text)} characters")
     _reject(path, _describe_hex(size), text)
 
 
@@ -303,14 +302,7 @@ def _describe_hex(size: int) -> str:
 
 
 def _reject(path: str, expected: str, value: object) -> NoReturn:
-    # Containers and huge numbers are shown by type only, because their text could be of any length.
-    if isinstance(value, str):
-        shown = repr(value[:_QUOTED_CHARACTERS_MAX])
-    elif value is None or (isinstance(value, int) and abs(value) <= UINT64_MAX):
-        shown = repr(value)
-    else:
-        shown = type(value).__name__
-    raise InvalidField(f"{path}: expected {expected}, got {shown}")
+    raise InvalidField(f"{path}: expected {expected}, got {quote_input(value)}")
 
 
 # --- Deriving codecs from type annotations --------------------------------------------------------

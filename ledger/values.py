@@ -30,6 +30,7 @@ from ledger.errors import (
     MalformedEncoding,
     NonCanonicalEncoding,
     TooLarge,
+    quote_input,
 )
 from ledger.errors import name_of as name_of
 
@@ -118,14 +119,16 @@ def validate_organisation_id(text: str) -> None:
     """Raise InvalidName unless ``text`` is a well-formed organisation id."""
     if _ORGANISATION_ID.fullmatch(text) is None:
         raise InvalidName(
-            f"expected an organisation id matching {ORGANISATION_PATTERN}, got {text[:64]!r}"
+            f"expected an organisation id matching {ORGANISATION_PATTERN}, got {quote_input(text)}"
         )
 
 
 def validate_anchor_reference(text: str) -> None:
     """Raise InvalidName unless ``text`` is a well-formed reference of an anchor."""
     if _ANCHOR_REFERENCE.fullmatch(text) is None:
-        raise InvalidName(f"expected a reference matching {ANCHOR_REFERENCE_PATTERN}, got {text!r}")
+        raise InvalidName(
+            f"expected a reference matching {ANCHOR_REFERENCE_PATTERN}, got {quote_input(text)}"
+        )
 
 
 def validate_idempotency_key(text: str) -> None:
@@ -133,8 +136,8 @@ def validate_idempotency_key(text: str) -> None:
     if _ANCHOR_REFERENCE.fullmatch(text) is None:
         raise InvalidName(
             "expected an idempotency key of 1 to 64 letters, digits and the characters . _ : / - "
-            f"that begins with a letter or digit, got {text[:80]!r}; for any other id, use its "
-            "SHA-256 hash in hex"
+            f"that begins with a letter or digit, got {quote_input(text)}; for any other id, "
+            "use its SHA-256 hash in hex"
         )
 
 
@@ -144,13 +147,14 @@ def validate_title_reference(text: str) -> None:
         raise InvalidName(
             f"expected a title reference of at most {REFERENCE_BYTES_MAX} upper-case letters, "
             "digits, single inner spaces and the characters . ( ) / - that begins with a letter "
-            f"or digit, such as 'H.S.(D) 4413', got {text!r}"
+            f"or digit, such as 'H.S.(D) 4413', got {quote_input(text)}"
         )
     # Browsers and proxies remove empty, "." and ".." path segments from a URL. The title's URL
     # would then refer to another title.
     if not {"", ".", ".."}.isdisjoint(text.split("/")):
         raise InvalidName(
-            f"expected a title reference without '', '.' or '..' after a slash, got {text!r}"
+            f"expected a title reference without '', '.' or '..' after a slash, "
+            f"got {quote_input(text)}"
         )
 
 
@@ -159,7 +163,7 @@ def organisation_of_asset(asset: str) -> str:
     match = _ASSET_ID.fullmatch(asset)
     if match is None:
         pattern = f"{ORGANISATION_PATTERN}/{ASSET_CODE_PATTERN}"
-        raise InvalidName(f"expected an asset id matching {pattern}, got {asset[:64]!r}")
+        raise InvalidName(f"expected an asset id matching {pattern}, got {quote_input(asset)}")
     return match.group(1)
 
 
@@ -273,7 +277,7 @@ def format_address(address: Address) -> str:
 
 def parse_address(text: str) -> Address:
     """Parse the text form of an address, or raise InvalidAddress with the reason."""
-    quoted = repr(text[:64])
+    quoted = quote_input(text)
     if len(text) != ADDRESS_TEXT_LENGTH:
         raise InvalidAddress(
             f"expected an address of {ADDRESS_TEXT_LENGTH} characters that begins with "

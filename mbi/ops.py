@@ -342,7 +342,7 @@ class AffirmSettlement(Operation):
 
     settlement: Bytes
     """The settlement's id."""
-    secret: Bytes | None = None
+    secret: Bytes | None = field(default=None, repr=False)
     """The 32-byte secret of the hash lock, which any account may reveal. It becomes public even if
     the transaction fails. None to affirm as a giver or witness."""
 

@@ -64,6 +64,8 @@ class Receipt:
         ids: set[str] = {
             event.data["settlement"] for event in self.events if event.type in OPENING_EVENTS
         }
+        if self.height is None:
+            raise ValueError(f"this receipt has no events; fetch them with receipt({self.id!r})")
         if len(ids) != 1:
             raise ValueError(
                 f"expected a receipt with one new settlement or hold, got {len(ids)}; look for "

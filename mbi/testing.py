@@ -18,6 +18,7 @@ from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Final, Self
 
+from ledger.errors import quote_input
 from mbi.errors import ProcessFailed, UsageError
 from mbi.localnet.builder import build_network
 from mbi.localnet.network import PORT_STEP, LocalNetwork, NodeEntry, plan_nodes, taken_ports
@@ -97,7 +98,7 @@ class Devnet:
         paths = {path.stem: path for path in self.network.accounts_directory.glob("*.pem")}
         if name not in paths:
             raise UsageError(
-                f"there is no account {name!r}; choose from {', '.join(sorted(paths))}"
+                f"there is no account {quote_input(name)}; choose from {', '.join(sorted(paths))}"
             )
         return Key.load(paths[name])
 

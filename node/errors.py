@@ -17,9 +17,10 @@ The ledger's ``InvariantViolation`` is not a ``NodeError``. It indicates a bug a
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
-from ledger.errors import PicklableError
+from ledger.errors import PicklableError, hide_secrets
 
 
 class NodeError(PicklableError):
@@ -50,8 +51,18 @@ class KeyFileError(NodeError):
     """
 
     def __init__(self, code: str, path: Path, reason: str) -> None:
-        super().__init__(f"key file {path}: {reason}")
+        super().__init__(f"key file {_shown_path(path)}: {reason}")
         self.code = code
+
+
+def _shown_path(path: Path) -> str:
+    """Hide the missing part of a path, which may be a key or a passphrase given by mistake."""
+    existing = next((part for part in (path, *path.parents) if os.path.lexists(part)), Path())
+    if existing == path:
+        return str(path)
+    if path.suffix == ".pem" or path.name == "passphrase":
+        return str(existing / hide_secrets(str(path.relative_to(existing))))
+    return f"{existing / '***'} (the name is hidden, because it could be a secret)"
 
 
 class TokenUnavailable(KeyFileError):

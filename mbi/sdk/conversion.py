@@ -16,6 +16,7 @@ from dataclasses import fields, is_dataclass
 from decimal import Decimal
 from typing import Any, Final
 
+from ledger.errors import quote_input
 from ledger.json_codec import operation_from_json, validate_asset_ids
 from ledger.operation import Operation as LedgerOperation
 from ledger.transaction import OPERATIONS_MAX
@@ -123,7 +124,7 @@ def _to_minor_units(amount: object, path: str, asset: str, decimals: Mapping[str
     if not isinstance(amount, str):
         raise UsageError(
             f'{path}: expected an amount such as "12.50", Decimal("12.50") or MinorUnits(1250), '
-            f"got the {type(amount).__name__} {amount!r}"
+            f"got {quote_input(amount)}"
         )
     if TITLE_SEPARATOR in asset:  # A title, such as a plot of land, is owned in whole shares.
         return minor_units(amount, decimals=0)
@@ -142,5 +143,5 @@ def _decimal_text(number: Decimal) -> str:
 
 def _require_integer(value: object, path: str) -> int:
     if type(value) is not int:  # `isinstance` would accept True and False.
-        raise UsageError(f"{path}: expected an integer, got {value!r}")
+        raise UsageError(f"{path}: expected an integer, got {quote_input(value)}")
     return value

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Protocol, Self
 
 from ledger.crypto import SEED_BYTES, SigningKey
+from ledger.errors import hide_secrets
 from ledger.instruments.accounts import address_of
 from ledger.values import PublicKey, Signature, format_address
 from mbi.errors import MbiError, UsageError
@@ -111,9 +112,12 @@ def default_address(signer: Signer) -> str:
 
 def expand_home(path: str | os.PathLike[str]) -> Path:
     """Replace a leading ``~`` by the home directory. Raise :class:`UsageError` if there is none."""
+    if not isinstance(path, str | os.PathLike):
+        raise UsageError(f"expected the path of a file, got {type(path).__name__}")
     try:
         return Path(plain_text(path)).expanduser()
     except RuntimeError as error:
         raise UsageError(
-            f"the home directory in {path} is unknown; set HOME, or give a path without ~"
+            f"the home directory in {hide_secrets(str(path))} is unknown; set HOME, "
+            "or give a path without ~"
         ) from error

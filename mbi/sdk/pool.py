@@ -25,7 +25,7 @@ from typing import Any, Final
 
 import msgspec
 
-from ledger.errors import PicklableError
+from ledger.errors import PicklableError, quote_input
 from mbi.errors import ApiProblem, MbiError, NotReady, Unreachable, UsageError
 from mbi.results import Json
 from mbi.sdk.steps import (
@@ -250,7 +250,9 @@ class NodePool:
 def parse_chain_id(text: str) -> bytes:
     """Return the bytes of a chain id, or raise :class:`UsageError`."""
     if not isinstance(text, str) or not re.fullmatch(r"[0-9a-f]{64}", text):
-        raise UsageError(f"expected a chain id of 64 lower-case hex digits, got {text!r}")
+        raise UsageError(
+            f"expected a chain id of 64 lower-case hex digits, got {quote_input(text)}"
+        )
     return bytes.fromhex(text)
 
 

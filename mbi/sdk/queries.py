@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from datetime import datetime, timedelta
 from decimal import Decimal
 from http import HTTPStatus
@@ -18,9 +18,9 @@ from typing import Any, Final
 
 import msgspec
 
-from ledger.errors import LedgerError
+from ledger.errors import InvalidName, LedgerError, quote_input
 from ledger.idempotency import IdempotencyDuplicate, request_hash
-from ledger.values import UNIX_EPOCH, units_text
+from ledger.values import UNIX_EPOCH, units_text, validate_asset_id
 from mbi.errors import (
     ApiProblem,
     DuplicateTransaction,
@@ -197,10 +197,14 @@ def items(pool: NodePool, path: str, limit: int | None, query: Query) -> Steps[N
 def decimals(pool: NodePool, asset: str) -> Steps[int]:
     """Return the decimal places of an asset, or raise :class:`UsageError` if it does not exist."""
     if asset not in pool.decimals:
-        document = yield from find(pool, f"/v1/assets/{asset}")
-        # A malformed id such as "issuer/MYR/holders" can lead to another document.
+        document = None
+        with suppress(InvalidName):  # A malformed id could be a secret, so no node gets it.
+            validate_asset_id(asset)
+            document = yield from find(pool, f"/v1/assets/{asset}")
         if document is None or document.get("asset", {}).get("id") != asset:
-            raise UsageError(f"there is no asset {asset!r}; an asset id looks like issuer/MYR")
+            raise UsageError(
+                f"there is no asset {quote_input(asset)}; an asset id looks like issuer/MYR"
+            )
         pool.decimals[asset] = document["asset"]["decimals"]
     return pool.decimals[asset]
 
@@ -212,7 +216,7 @@ def to_decimal(pool: NodePool, minor_units: str, asset: str) -> Steps[Decimal]:
 
 def balance(pool: NodePool, address: str, asset: str) -> Steps[Decimal]:
     """Return the available balance of an account, which must be registered."""
-    address, asset = plain_text(address), plain_text(asset)
+    address, asset = plain_text(address), str(plain_text(asset))
     validate_address(address)
     yield from decimals(pool, asset)  # This raises UsageError if the asset does not exist.
     page = yield from pool.get(f"/v1/accounts/{address}/balances", asset=asset)
@@ -229,7 +233,8 @@ def transaction(pool: NodePool, transaction_id: str) -> Steps[Json]:
     """
     if not isinstance(transaction_id, str) or not re.fullmatch(r"[0-9a-f]{64}", transaction_id):
         raise UsageError(
-            f"expected a transaction id of 64 lower-case hex digits, got {transaction_id!r}"
+            f"expected a transaction id of 64 lower-case hex digits, "
+            f"got {quote_input(transaction_id)}"
         )
     path = f"/v1/transactions/{transaction_id}"
     document: Json = yield from pool.get(path)

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Final
 
-from ledger.errors import LedgerError
+from ledger.errors import LedgerError, hide_secrets, quote_input
 from ledger.values import UNIX_EPOCH, parse_address
 from mbi.errors import UsageError
 from mbi.sdk.urls import plain_text
@@ -63,7 +63,9 @@ class DecimalsUnknown(UsageError):
     code = "decimals_unknown"
 
     def __init__(self, asset: str) -> None:
-        super().__init__(f"the decimals of {asset} are not known; give the amount as MinorUnits")
+        super().__init__(
+            f"the decimals of {hide_secrets(asset)} are not known; give the amount as MinorUnits"
+        )
         self.asset = asset
 
 
@@ -96,7 +98,8 @@ def minor_units(text: str, decimals: int) -> int:
     whole, fraction = match.groups(default="") if match else ("", "")
     if match is None or len(fraction) > decimals:
         raise UsageError(
-            f"amount {text[:80]!r} must be a number with up to {decimals} digits after the point"
+            f"amount {quote_input(text)} must be a number with up to {decimals} digits after "
+            "the point"
         )
     return int(whole + fraction.ljust(decimals, "0"))
 
@@ -104,5 +107,6 @@ def minor_units(text: str, decimals: int) -> int:
 def to_time_ms(moment: object, name: str) -> int:
     """Convert a ``datetime`` to Unix milliseconds. ``name`` identifies it in error messages."""
     if not isinstance(moment, datetime) or moment.utcoffset() is None:
-        raise UsageError(f"{name}: expected a datetime with a time zone, got {moment!r}")
+        shown = repr(moment) if isinstance(moment, datetime) else quote_input(moment)
+        raise UsageError(f"{name}: expected a datetime with a time zone, got {shown}")
     return (moment - UNIX_EPOCH) // timedelta(milliseconds=1)

@@ -11,6 +11,7 @@ from typing import Final, Self
 from msgspec.structs import replace
 
 from ledger.block import TRANSACTION_BYTES_MAX
+from ledger.errors import quote_input
 from ledger.json_codec import load_json, operation_to_json
 from ledger.operation import Operation
 from ledger.transaction import NO_SIGNATURE, decode_transaction, sign_transaction
@@ -108,7 +109,9 @@ class Transaction:
         if not all(isinstance(key, bytes) for key in public_keys):
             raise UsageError("expected the signers as public keys in bytes, such as key.public_key")
         if not isinstance(idempotency_key, str | None):
-            raise UsageError(f"the idempotency key must be a string, got {idempotency_key!r}")
+            raise UsageError(
+                f"the idempotency key must be a string, got {quote_input(idempotency_key)}"
+            )
         with as_usage_error():
             if idempotency_key is not None:  # On the wire, an empty text would mean no key.
                 validate_idempotency_key(idempotency_key)

@@ -14,6 +14,7 @@ from urllib.parse import SplitResult, quote, unquote_to_bytes, urlencode, urlspl
 
 from msgspec import Struct
 
+from ledger.errors import hide_secrets
 from mbi.errors import UsageError
 
 T = TypeVar("T")
@@ -100,7 +101,7 @@ def _redact(text: str) -> str:
     text = re.sub(r"(?s)^(\w+://)?.*@", r"\1***@", text)  # From the scheme to the last @.
     text = re.sub(r"(?s)\?.*", "?***", text)  # Everything after the first question mark.
     # Hide a port that is not a number: the text may be "user:password" without its "@host".
-    return re.sub(r"(?s):(?!//|\d+(/|$)).*", ":***", text)
+    return re.sub(r"(?s):(?!//|\d+(/|$)).*", ":***", hide_secrets(text))
 
 
 def request_target(path: str, query: Query) -> str:

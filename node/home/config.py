@@ -16,6 +16,7 @@ from typing import Annotated, Final, Literal
 import msgspec
 from msgspec import Meta, Struct, field
 
+from ledger.errors import quote_input
 from node.errors import ConfigError
 from node.home.memory import default_state_cache_mib
 from node.home.settings import parse_settings, read_toml
@@ -100,13 +101,14 @@ class HttpConfig(Section, frozen=True):
         for text in self.allowed_origins:
             if not _ORIGIN.fullmatch(text) or text.endswith(_default_port(text)):
                 raise ValueError(
-                    f"allowed_origins: {text!r} would never match; write it as browsers do, such "
-                    "as https://shop.example, in lower case and without a path or a default port"
+                    f"allowed_origins: {quote_input(text)} would never match; "
+                    "write it as browsers do, such as https://shop.example, in lower case and "
+                    "without a path or a default port"
                 )
         for text in self.allowed_hosts:
             if not _HOST_NAME.fullmatch(text):
                 raise ValueError(
-                    f"allowed_hosts: {text!r} would never match; write a name such as "
+                    f"allowed_hosts: {quote_input(text)} would never match; write a name such as "
                     "node.example, in lower case and without a scheme or a port"
                 )
         for text in self.trusted_proxies:

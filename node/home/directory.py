@@ -354,7 +354,10 @@ class OpenHome(Database):
         file_name = self.config.keys.faucet_seed_file
         if file_name is None or self.genesis.faucet is None:
             return None
-        seed = (self.path / file_name).read_text(encoding="ascii").strip()
+        try:
+            seed = (self.path / file_name).read_text(encoding="ascii").strip()
+        except OSError as error:  # The setting is not quoted, because it may be the seed itself.
+            raise HomeError(f"keys.faucet_seed_file cannot be read: {error.strerror}") from None
         return SigningKey(bytes.fromhex(seed))
 
 

@@ -40,7 +40,7 @@ class HardwareKey(SigningKey):
     def __init__(self, path: Path, uri: str, pin: str) -> None:
         self._path = path
         match = _URI.fullmatch(uri)
-        if match is None:  # The URI is not quoted, because it could contain a PIN.
+        if match is None or "pin-value" in uri:  # No message may quote a URI with a PIN.
             reason = "expected exactly pkcs11:token=LABEL;object=LABEL?module-path=/PATH"
             raise KeyFileError("key_file_damaged", path, reason)
         self._token_label, key_label, module_path = map(unquote, match.groups())

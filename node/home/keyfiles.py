@@ -5,12 +5,13 @@ bcrypt, so ``ssh-keygen`` can read it and change its passphrase. An unencrypted 
 PEM. A key file may instead name a key in hardware (``node.home.hardware_keys``). Key files are
 created with mode 0600 and never overwritten. A key file that other users can access is rejected.
 
-Error messages contain only the path and the reason, never a key or a passphrase.
+Error messages never contain a key or a passphrase, even one that was given in place of a path.
 """
 
 from __future__ import annotations
 
 import codecs
+import errno
 import os
 import shlex
 import stat
@@ -86,7 +87,8 @@ def create_private_file(path: Path, content: bytes) -> None:
             "key_file_exists", path, "already exists; choose another name"
         ) from error
     except OSError as error:
-        raise KeyFileError("key_file", path, f"cannot be created: {error.strerror}") from error
+        error.filename = error.filename2 = None  # The path may be a secret given by mistake.
+        raise KeyFileError("key_file", path, f"cannot be created: {error.strerror}") from None
 
 
 def replace_private_file(path: Path, content: bytes) -> None:
@@ -165,7 +167,7 @@ def is_hardware_key(path: Path) -> bool:
 
 def read_passphrase_file(path: Path) -> bytes:
     """Return the first line of a passphrase file, which must be private to its owner."""
-    content = _read_private_file(path)
+    content = _read_private_file(path, "passphrase")
     # Some editors add this invisible mark, and nobody could type a passphrase that includes it.
     if content.startswith((codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         reason = "starts with a byte order mark; save it as UTF-8 without one"
@@ -177,14 +179,16 @@ def read_passphrase_file(path: Path) -> bytes:
     return line
 
 
-def _read_private_file(path: Path) -> bytes:
+def _read_private_file(path: Path, content: str = "key") -> bytes:
     try:
         # Without O_NONBLOCK, opening a named pipe would wait for a writer.
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
-    except FileNotFoundError as error:
-        raise KeyFileError("key_file_missing", path, "does not exist") from error
     except OSError as error:
-        raise KeyFileError("key_file", path, f"cannot be read: {error.strerror}") from error
+        error.filename = None  # It may be the secret itself, and a traceback would show it.
+        if error.errno in (errno.ENOENT, errno.ENAMETOOLONG):
+            reason = f"does not exist; expected the path of a file that contains the {content}"
+            raise KeyFileError("key_file_missing", path, reason) from None
+        raise KeyFileError("key_file", path, f"cannot be read: {error.strerror}") from None
     try:
         status = os.fstat(descriptor)
         if not stat.S_ISREG(status.st_mode):

@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 import msgspec
 import tomli_w
 
+from ledger.errors import hide_secrets
 from node.errors import ConfigError
 
 T = TypeVar("T")
@@ -63,4 +64,5 @@ def parse_settings(document: dict[str, Any], kind: type[T], source: str) -> T:
         return msgspec.convert(document, kind, strict=False)
     except msgspec.ValidationError as error:
         # msgspec names a setting as "$.http.port". Show it as "http.port".
-        raise ConfigError(f"{source}: {str(error).replace('$.', '')}") from error
+        reason = hide_secrets(str(error).replace("$.", ""))
+        raise ConfigError(f"{source}: {reason}") from None

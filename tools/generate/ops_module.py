@@ -18,6 +18,7 @@ from msgspec.structs import FieldInfo, fields
 
 from ledger.instruments.assets import SetAsset
 from ledger.instruments.governance import ChangeNetwork
+from ledger.instruments.settlements import AffirmSettlement
 from ledger.instruments.titles import Share
 from ledger.json_codec import field_types, union_members
 from ledger.operation import Operation
@@ -127,6 +128,8 @@ class _Generator:
             name = name.removesuffix("_ms")
             description = re.sub(r"\b0\b", "``UNIX_EPOCH``", description)
         default = _default(structure, field, annotation)
+        if (structure, name) == (AffirmSettlement, "secret"):
+            default = "field(default=None, repr=False)"
         line = f"    {name}: {annotation}" + ("" if default is None else f" = {default}")
         return [line, _docstring(description)] if description else [line]
 

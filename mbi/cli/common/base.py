@@ -20,6 +20,7 @@ from urllib.parse import quote
 import click
 from msgspec import Meta, Struct
 
+from ledger.errors import quote_input
 from mbi.cli.common.output import Output
 from mbi.errors import UsageError
 from node.home.settings import parse_settings, read_toml
@@ -134,7 +135,8 @@ class Session:
             return address_or_key
         if not self.keys.has(address_or_key):
             raise UsageError(
-                f"expected an address (mbi1...) or the name of a key, got {address_or_key!r} "
+                f"expected an address (mbi1...) or the name of a key, "
+                f"got {quote_input(address_or_key)} "
                 f"({self.keys.describe()}); for an organisation or a person, give the address of "
                 "one of their accounts"
             )
@@ -255,7 +257,7 @@ KEY_OPTIONS: Final = (
 
 def _store_chain_id(context: click.Context, _: click.Parameter, value: str | None) -> None:
     if value is not None and not re.fullmatch("[0-9a-f]{64}", value):
-        raise click.BadParameter(f"expected 64 lower-case hex digits, got {value[:80]!r}")
+        raise click.BadParameter(f"expected 64 lower-case hex digits, got {quote_input(value)}")
     context.ensure_object(Session).chain_id = value
 
 
@@ -264,7 +266,9 @@ def _store_decimals(context: click.Context, _: click.Parameter, values: tuple[st
     for value in values:
         match = re.fullmatch("(.+/.+)=([0-9]|1[0-8])", value)
         if match is None:
-            raise click.BadParameter(f"expected ASSET=N with N from 0 to 18, got {value[:200]!r}")
+            raise click.BadParameter(
+                f"expected ASSET=N with N from 0 to 18, got {quote_input(value)}"
+            )
         asset = match[1]
         decimals = int(match[2])
         if decimals_by_asset.setdefault(asset, decimals) != decimals:
@@ -310,5 +314,5 @@ def require_asset_id(text: str) -> str:
     """Return the text if it has the form of an asset or title id, or raise :class:`UsageError`."""
     organisation, _, code = text.partition("/")
     if not organisation or not code:
-        raise UsageError(f"asset {text!r} must look like issuer/MYR")
+        raise UsageError(f"asset {quote_input(text)} must look like issuer/MYR")
     return text

@@ -16,6 +16,7 @@ from typing import Final
 import click
 
 from ledger.crypto import SigningKey
+from ledger.errors import quote_input
 from ledger.instruments.accounts import address_of
 from ledger.values import format_address
 from mbi.errors import UsageError
@@ -67,8 +68,8 @@ class KeyStore:
             return expand_home(name)
         if not _KEY_NAME.fullmatch(name):
             raise UsageError(
-                f"invalid key name {name!r}: use up to 64 letters, digits, dots, dashes and "
-                "underscores, starting with a letter or digit"
+                f"invalid key name {quote_input(name)}: use up to 64 letters, digits, dots, "
+                "dashes and underscores, starting with a letter or digit"
             )
         return self.directory / f"{name}.pem"
 

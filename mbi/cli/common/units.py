@@ -15,6 +15,7 @@ from collections.abc import Mapping
 from datetime import date, datetime, timedelta
 from typing import Any, Final
 
+from ledger.errors import quote_input
 from ledger.json_codec import field_types
 from ledger.values import DAY_MS, UNIX_EPOCH, AssetField, TimeMs, Wire, time_text
 from mbi.errors import UsageError
@@ -58,7 +59,8 @@ def parse_time(text: str, option: str, now_ms: int, *, is_start: bool = False) -
     if time_ms not in PLAUSIBLE_TIMES_MS:
         hint = "; a plain number counts milliseconds, not seconds" if text.isdecimal() else ""
         raise UsageError(
-            f"{option}: {text!r} is not between the years 2000 and 2199{hint}; use {TIME_FORMATS}"
+            f"{option}: {quote_input(text)} is not between the years 2000 and 2199{hint}; "
+            f"use {TIME_FORMATS}"
         )
     return TimeMs(time_ms)
 
@@ -75,11 +77,14 @@ def _parse_iso_time(text: str, option: str, *, is_start: bool) -> int:
             return (days + 1) * DAY_MS - 1  # The last millisecond of that day in UTC.
         moment = datetime.fromisoformat(text)
     except ValueError as error:
-        raise UsageError(f"{option}: {text[:80]!r} is not a time; use {TIME_FORMATS}") from error
+        raise UsageError(
+            f"{option}: {quote_input(text)} is not a time; use {TIME_FORMATS}"
+        ) from error
     if moment.tzinfo is None:
         example = moment.isoformat(timespec="seconds")
         raise UsageError(
-            f"{option}: {text!r} needs a time of day and a time zone, as in {example}+08:00, "
+            f"{option}: {quote_input(text)} needs a time of day and a time zone, "
+            f"as in {example}+08:00, "
             f"or {example}Z for UTC"
         )
     return (moment - UNIX_EPOCH) // timedelta(milliseconds=1)

@@ -31,7 +31,7 @@ from typing import Any, Final, NamedTuple, TypeVar, get_args, get_origin
 from msgspec import structs
 from msgspec.structs import FieldInfo
 
-from ledger.errors import InvalidField
+from ledger.errors import InvalidField, quote_input
 from ledger.instruments.assets import CreateAsset, SetAsset
 from ledger.instruments.freezes import FreezeAccount
 from ledger.json_codec import base_type, codec_for, field_types, from_json
@@ -265,7 +265,9 @@ class _ValueParser(NamedTuple):
         types = field_types(structure)
         words = _split_fields(text, tuple(types))
         if len(words) != len(types):
-            raise UsageError(f"{option}: expected '{' '.join(types).upper()}', got {text[:200]!r}")
+            raise UsageError(
+                f"{option}: expected '{' '.join(types).upper()}', got {quote_input(text)}"
+            )
         texts = dict(zip(types, words, strict=True))
         parser = self.inside(structure, texts)
         return structure(**{name: parser.parse(texts[name], types[name], option) for name in types})
@@ -285,8 +287,8 @@ class _ValueParser(NamedTuple):
         time_ms = parse_time(text, option, now_ms)
         if self.is_repeatable and is_relative_time(text):
             raise UsageError(
-                f"{option}: {text!r} would make each repeat a different request; with an "
-                f"idempotency key, give a fixed time, such as {time_text(time_ms)}"
+                f"{option}: {quote_input(text)} would make each repeat a different request; "
+                f"with an idempotency key, give a fixed time, such as {time_text(time_ms)}"
             )
         if time_ms <= now_ms:
             raise UsageError(f"{option}: {time_text(time_ms)} has already passed")
@@ -350,7 +352,7 @@ def resolve_public_key(session: Session, text: str) -> str:
         return text.lower()
     if not session.keys.has(text):
         raise UsageError(
-            f"expected a public key of 64 hex digits or the name of a key, got {text!r} "
+            f"expected a public key of 64 hex digits or the name of a key, got {quote_input(text)} "
             f"({session.keys.describe()})"
         )
     return session.keys.open(text).public_key.hex()
@@ -361,7 +363,7 @@ def resolve_hash(text: str) -> str:
     if _HEX_32_BYTES.fullmatch(text):
         return text.lower()
     if not Path(text).is_file():
-        raise UsageError(f"{text!r} is neither a file nor a hash of 64 hex digits")
+        raise UsageError(f"{quote_input(text)} is neither a file nor a hash of 64 hex digits")
     with Path(text).open("rb") as file:
         return file_digest(file, "sha256").hexdigest()
 

@@ -135,7 +135,8 @@ class Text(str):
 
 
 def member(value: str) -> Any:
-    return Enum("Choices", {"NAME": value}, type=str)["NAME"]
+    choices: Any = Enum("choices", {"NAME": value}, type=str)
+    return choices.NAME
 
 
 @pytest.mark.parametrize("text", [Text, member])

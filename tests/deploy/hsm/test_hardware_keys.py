@@ -90,6 +90,13 @@ def test_issuer_mints_with_the_command_line_and_the_sdk(
         assert client.get("/v1/assets/bank-one/MYR")["asset"]["supply"] == "100050"
 
 
+def test_pin_in_the_uri_is_not_shown(key_file: Path) -> None:
+    replace_private_file(key_file, f"{URI};pin-value=31415926".encode())
+    with pytest.raises(UsageError, match="expected exactly") as raised:
+        Key.load(key_file, PIN.encode())
+    assert "31415926" not in str(raised.value)
+
+
 def test_threads_load_keys_and_sign_at_once(key_file: Path) -> None:
     program = f"""
 from concurrent.futures import ThreadPoolExecutor
