@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 from base64 import b64encode
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -12,8 +13,11 @@ import pytest
 
 import mbi
 from mbi import ops
-from node.errors import ConfigError, KeyFileError
+from mbi.localnet.builder import build_network
+from mbi.localnet.network import plan_nodes
+from node.errors import ConfigError, HomeError, KeyFileError
 from node.home.config import load_config
+from node.home.directory import OpenHome
 from node.home.keyfiles import encode_key, read_passphrase_file
 from tests.unit.mbi.commands import mbi_error
 from tests.unit.mbi.test_sdk_requests import KEY, build
@@ -105,4 +109,13 @@ def test_configuration_hides_a_secret(tmp_path: Path) -> None:
     (tmp_path / "config.toml").touch()
     with pytest.raises(ConfigError) as raised:
         load_config(tmp_path, {"MBI_LOG__LEVEL": SEED.hex()})
+    assert_hidden(SEED.hex(), str(raised.value))
+
+
+def test_faucet_seed_in_place_of_its_file_is_hidden(tmp_path: Path) -> None:
+    nodes = plan_nodes(1, observers=0, port=26100)
+    path = build_network(tmp_path, nodes, seed=None).nodes[0].home_path
+    home = OpenHome(path, load_config(path, {"MBI_KEYS__FAUCET_SEED_FILE": SEED.hex()}))
+    with closing(home.store), pytest.raises(HomeError, match="faucet_seed_file") as raised:
+        home.faucet_key()
     assert_hidden(SEED.hex(), str(raised.value))
