@@ -237,7 +237,9 @@ _JSON_DECODER = json.JSONDecoder(
 """Creating a decoder takes longer than parsing a small document, so all calls share this one."""
 
 
-def parse_decimal(text: object, path: str, minimum: int = 0, maximum: int = UINT64_MAX) -> int:
+def parse_decimal(
+    text: object, path: str, minimum: int = 0, maximum: int = UINT64_MAX, unit: str = ""
+) -> int:
     """Parse a string of ASCII digits that has no sign and no leading zeros.
 
     Args:
@@ -245,6 +247,7 @@ def parse_decimal(text: object, path: str, minimum: int = 0, maximum: int = UINT
         path: The name or location of the value, for error messages.
         minimum: The smallest accepted number.
         maximum: The largest accepted number.
+        unit: What the number counts, for the error message.
 
     Returns:
         The number.
@@ -256,7 +259,7 @@ def parse_decimal(text: object, path: str, minimum: int = 0, maximum: int = UINT
         number = int(text)
         if minimum <= number <= maximum:
             return number
-    _reject(path, _describe_decimal(minimum, maximum), text)
+    _reject(path, _describe_decimal(minimum, maximum, unit), text)
 
 
 def hex_to_bytes(text: object) -> bytes | None:
@@ -293,8 +296,8 @@ def parse_hex(text: object, path: str, size: int) -> bytes:
     _reject(path, _describe_hex(size), text)
 
 
-def _describe_decimal(minimum: int, maximum: int) -> str:
-    return f"a decimal string from {minimum} to {maximum}"
+def _describe_decimal(minimum: int, maximum: int, unit: str) -> str:
+    return f"a decimal string from {minimum} to {maximum} {unit}".rstrip()
 
 
 def _describe_hex(size: int) -> str:
@@ -336,7 +339,7 @@ def codec_for(annotation: Any) -> Codec:
     if annotation is Address:
         return _ADDRESS_CODEC
     if annotation in (Amount, Nonce):
-        return _decimal_codec(limits)
+        return _decimal_codec(limits, "minor units" if annotation is Amount else "")
     if annotation in (int, TimeMs):
         return _integer_codec(limits)
     if isinstance(annotation, NewType):
@@ -381,13 +384,13 @@ def _hex_codec(size: int) -> Codec:
     )
 
 
-def _decimal_codec(limits: Meta) -> Codec:
+def _decimal_codec(limits: Meta, unit: str = "") -> Codec:
     minimum = int(limits.ge or 0)
     maximum = int(limits.le or UINT64_MAX)
     return Codec(
         write=str,
-        read=lambda value, path: parse_decimal(value, path, minimum, maximum),
-        description=_describe_decimal(minimum, maximum),
+        read=lambda value, path: parse_decimal(value, path, minimum, maximum, unit),
+        description=_describe_decimal(minimum, maximum, unit),
     )
 
 

@@ -80,10 +80,13 @@ def test_an_operation_survives_a_json_round_trip() -> None:
         ({"to": ["x"] * 10**5}, "$.to: expected an address mbi1..., got list"),
         ({"asset": "x" * 111}, "$.asset: expected text of 1 to 110 characters"),
         ({"amount": 5}, "$.amount: expected a decimal string"),
-        ({"amount": "0"}, f"$.amount: expected a decimal string from 1 to {AMOUNT_MAX}, got '0'"),
+        (
+            {"amount": "0"},
+            f"$.amount: expected a decimal string from 1 to {AMOUNT_MAX} minor units",
+        ),
         (
             {"amount": 10**4_000},
-            "$.amount: expected a decimal string from 1 to 9223372036854775807, got int",
+            f"$.amount: expected a decimal string from 1 to {AMOUNT_MAX} minor units, got int",
         ),
         ({"source": 5}, "$.source: expected an address"),
     ],
