@@ -72,6 +72,15 @@ function rejectSurplus(surplus, usage) {
   if (surplus.length > 0) throw new MbiError("invalid_field", `too many arguments; use ${usage}`);
 }
 
+/** Copy operations before a call first waits, because the caller may then reuse its objects. */
+function copyOperations(operations) {
+  try {
+    return operations === NO_OPERATIONS ? operations : structuredClone(operations);
+  } catch {
+    return operations; // They are not plain data, so validation rejects them with a clear error.
+  }
+}
+
 // --- Keys ----------------------------------------------------------------------------------------
 
 const SECRET_DIGITS = 64;
@@ -419,8 +428,8 @@ export class Client {
    */
   async sign(key, sender, operations, options = {}, ...surplus) {
     rejectSurplus(surplus, "sign(key, sender, operations, { idempotencyKey, memo })");
-    const { schema, chainId, transaction } = await this.#draft(sender, operations, options);
-    return sign(schema, chainId, key, transaction);
+    const draft = await this.#draft(sender, copyOperations(operations), options);
+    return sign(draft.schema, draft.chainId, key, draft.transaction);
   }
 
   /** Return a transaction with a nonce and an expiry, and what is needed to encode it. */
@@ -487,8 +496,8 @@ export class Client {
     validateKeys(options, ["memo", "validForMs", "idempotencyKey", "secretIsPublic"], "options");
     // The caller could change its objects while this call waits, but all attempts must be the same.
     const ownOptions = { ...options };
-    operationsToWire(await this.schema(), operations);
-    const ownOperations = structuredClone(operations);
+    const ownOperations = copyOperations(operations);
+    operationsToWire(await this.schema(), ownOperations);
     return this.#sendingSlots.run(() => this.#send(key, sender, ownOperations, ownOptions));
   }
 

@@ -228,6 +228,14 @@ async function amountPaidDuring(action) {
 const pay = (through, amount, options) =>
   through.send(key, alice.address, [payment(amount)], options);
 
+test("a caller may reuse its operation as soon as it has called send", async () => {
+  const operation = payment("1");
+  const sending = client.send(key, alice.address, [operation]);
+  operation.amount = "2";
+  const { changes } = await client.request(`/v1/transactions/${(await sending).id}`);
+  assert.equal(changes.at(-1).amount, "1");
+});
+
 test("concurrent and repeated calls with one key pay once, and a changed call conflicts", async () => {
   const options = { idempotencyKey: "urn:order_17/../b", memo: "rent" };
   let receipts;
