@@ -30,6 +30,7 @@ from mbi.cli.common.base import (
 from mbi.cli.common.catalog import RECORD_COMMANDS
 from mbi.cli.common.effects import describe_fields, field_label
 from mbi.cli.common.output import quote
+from mbi.cli.common.staleness import ALLOW_STALE_OPTION, require_current, warn_if_stale
 from mbi.cli.keys import new_account
 from mbi.cli.statements import (
     account_balances,
@@ -39,7 +40,7 @@ from mbi.cli.statements import (
     print_balances,
 )
 from mbi.cli.tx.operation_options import resolve_hash
-from mbi.errors import ExitCode, OperationFailed, Unreachable, UsageError
+from mbi.errors import ExitCode, OperationFailed, UsageError
 from mbi.results import Json
 from mbi.sdk.settlements import verify_terms
 
@@ -113,6 +114,7 @@ def block_show(session: Session, reference: str, transactions: bool) -> None:
       mbi block show
       mbi block show 12 --transactions
     """
+    warn_if_stale(session)
     client = session.client()
     path = f"/v1/blocks/{path_segment(reference)}"
     if transactions:
@@ -129,6 +131,7 @@ def block_show(session: Session, reference: str, transactions: bool) -> None:
 @_limit_option
 def block_list(session: Session, limit: int | None) -> None:
     """List the latest blocks, newest first."""
+    warn_if_stale(session)
     blocks = session.client().items("/v1/blocks", order="desc")
     _print_list(session, blocks, BLOCK_COLUMNS, limit)
     _warn_if_pruned(session)
@@ -137,6 +140,7 @@ def block_list(session: Session, limit: int | None) -> None:
 @click.command(cls=MbiCommand)
 def validators(session: Session) -> None:
     """List the current validators, and whether the node is connected to each."""
+    warn_if_stale(session)
     consensus = session.client().get("/v1/consensus")
     session.output.result(consensus, text=f"epoch {consensus['epoch']}")
     _print_table(session, consensus["validators"], VALIDATOR_COLUMNS)
@@ -150,14 +154,15 @@ def attestation() -> None:
     """
 
 
-@attestation.command("list")
+@attestation.command("list", params=[ALLOW_STALE_OPTION])
 @_limit_option
 def attestation_list(session: Session, limit: int | None) -> None:
     """List attestations, ordered by the hash of their document."""
+    require_current(session)
     _print_list(session, session.client().items("/v1/attestations"), limit=limit)
 
 
-@attestation.command("show")
+@attestation.command("show", params=[ALLOW_STALE_OPTION])
 @click.argument("document", metavar="FILE|HASH")
 @click.option("--organisation", metavar="ID", help="Ignore the other organisations' attestations.")
 def attestation_show(session: Session, document: str, organisation: str | None) -> None:
@@ -175,7 +180,7 @@ def attestation_show(session: Session, document: str, organisation: str | None) 
     """
     document_hash = resolve_hash(document)
     client = session.client()
-    _require_ready(session)
+    require_current(session, must_be_ready=True)
     items = list(client.items(f"/v1/attestations/{document_hash}"))
     if organisation is not None:
         items = [item for item in items if item["organisation"] == organisation]
@@ -189,18 +194,7 @@ def attestation_show(session: Session, document: str, organisation: str | None) 
         raise click.exceptions.Exit(ExitCode.FAILED)
 
 
-def _require_ready(session: Session) -> Json:
-    """Return the status of a node that is up to date, or raise ``Unreachable``."""
-    status: Json = session.client().get("/v1/status")
-    if not status["ready"]:
-        raise Unreachable(
-            f"the node is not ready, so it may not know of a revocation: {status['reason']}; "
-            "try again, or ask another node"
-        )
-    return status
-
-
-@click.command("show", cls=MbiCommand)
+@click.command("show", cls=MbiCommand, params=[ALLOW_STALE_OPTION])
 @click.argument("holder")
 @click.option("--licence-class", metavar="CLASS", help="Ignore the holder's other licences.")
 def licence_show(session: Session, holder: str, licence_class: str | None) -> None:
@@ -213,7 +207,8 @@ def licence_show(session: Session, holder: str, licence_class: str | None) -> No
     Example:
       mbi licence show issuer --licence-class membership
     """
-    status = _require_ready(session)
+    require_current(session, must_be_ready=True)
+    status = session.view.require_node()
     now_ms = max(status["now_ms"], status["time_ms"])
     items = [
         item | {"status": "ended" if item["until_ms"] < now_ms else "valid"}
@@ -239,6 +234,7 @@ def account_history(session: Session, address: str, limit: int | None) -> None:
     ADDRESS is an account address or the name of one of your keys.
     """
     path = f"/v1/accounts/{path_segment(session.resolve_address(address))}/transactions"
+    warn_if_stale(session)
     _print_transactions(session, session.client().items(path), limit)
     _warn_if_pruned(session)
 
@@ -279,9 +275,10 @@ def make_record_group(kind: str) -> click.Group:
     }
     group = MbiGroup(kind, help=entry.summary, commands=extra_commands.get(kind, []))
 
-    @group.command("list", help=f"List {kind}s.")
+    @group.command("list", help=f"List {kind}s.", params=[ALLOW_STALE_OPTION])
     @_limit_option
     def list_records(session: Session, limit: int | None) -> None:
+        require_current(session)
         # If `includes` is None, `filter` keeps every record.
         records = filter(collection.includes, session.client().items(path))
         _print_list(
@@ -309,7 +306,7 @@ def make_record_group(kind: str) -> click.Group:
 
     @group.command(
         "show",
-        params=[*KEY_OPTIONS] if is_account else [],
+        params=[ALLOW_STALE_OPTION, *(KEY_OPTIONS if is_account else ())],
         # Click does not rewrap a paragraph that starts with \b.
         help=f"{show_summary}\n\nExits with code 1 if there is none.\n\n"
         f"\b\nExample:\n  mbi {kind} show {entry.example}",
@@ -317,6 +314,7 @@ def make_record_group(kind: str) -> click.Group:
     @click.argument("identifier", metavar=entry.lookup_field.upper())
     def show_record(session: Session, identifier: str) -> None:
         if entry.lookup_field != "id":
+            require_current(session)
             # The API looks up records only by id, so search the whole list.
             items = session.client().items(path)
             matches = [item for item in items if item[entry.lookup_field] == identifier]
@@ -329,6 +327,7 @@ def make_record_group(kind: str) -> click.Group:
                 print_record(session, item)
             return
         record_id = _resolve_id(session, path, identifier)
+        require_current(session)
         response = session.client().get(f"{path}/{path_segment(record_id)}")
         # Some routes wrap the record, as in {"account": {...}, "balances": [...]}.
         record = response.get(collection.name.removesuffix("s"), response)

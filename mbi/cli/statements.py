@@ -27,6 +27,12 @@ from mbi.cli.common.base import (
     require_asset_id,
 )
 from mbi.cli.common.output import quote
+from mbi.cli.common.staleness import (
+    ALLOW_STALE_OPTION,
+    require_current,
+    stale_reason,
+    warn_if_stale,
+)
 from mbi.errors import IntegrityViolation, Unreachable, UsageError
 from node.home.files import create_file
 from node.http import statement_csv
@@ -50,7 +56,7 @@ _at_option = click.option(
 )
 
 
-@click.command("statement", cls=MbiCommand, params=[*KEY_OPTIONS])
+@click.command("statement", cls=MbiCommand, params=[ALLOW_STALE_OPTION, *KEY_OPTIONS])
 @click.argument("address")
 @click.option("--asset", help="List only this asset, with its opening and closing balance.")
 @click.option("--from", "start", metavar="DATE|TIME", help="The first day in UTC, or a time.")
@@ -84,8 +90,9 @@ def account_statement(
     path = f"/v1/accounts/{path_segment(session.resolve_address(address))}/statement"
     query = {**filters, "from": start, "to": end, "order": "asc"}
     if csv_path is not None:
-        _download_csv(session, f"{path}.csv", query, csv_path)
+        _download_csv(session, path, query, csv_path)
         return
+    _check_period(session, path, query)
     statement = read_list(session, path, query)
     lines = statement["items"]
     output = session.output
@@ -106,6 +113,24 @@ def account_statement(
     output.note(f"Lines: {len(lines)}. {statement_csv.describe_period(statement)}", style="")
 
 
+def _check_period(session: Session, path: str, query: Mapping[str, str | int | None]) -> None:
+    """Require a current node for a statement whose period has not ended."""
+    if query["to"] is None and query["to_height"] is None:
+        require_current(session)
+    elif stale_reason(session):
+        warn_if_stale(session)
+        if session.client().get(path, limit=1, **query)["is_partial"]:
+            require_current(session)
+
+
+def _check_moment(session: Session, query: Mapping[str, str | int | None]) -> None:
+    """Require a current node, unless the query names a block or a time in the past."""
+    if query["height"] is None and query["at"] is None:
+        require_current(session)
+    else:
+        warn_if_stale(session)
+
+
 def _download_csv(
     session: Session, path: str, query: Mapping[str, str | int | None], file: Path
 ) -> None:
@@ -113,7 +138,8 @@ def _download_csv(
         raise UsageError("--csv needs the name of a file; to print the statement, omit --csv")
     if file.exists():  # Fail before a long download.
         raise UsageError(f"{file} already exists; choose another name")
-    content = session.client().download(path, **query)
+    _check_period(session, path, query)
+    content = session.client().download(f"{path}.csv", **query)
     # A proxy can make a broken download look like a complete response.
     last_row = content.rstrip().rpartition(b"\n")[2]
     if not last_row.startswith(CSV_LAST_ROW_START):
@@ -146,7 +172,7 @@ def _statement_row(line: Mapping[str, Any]) -> list[Any]:
     ]
 
 
-@click.command("balances", cls=MbiCommand, params=[*KEY_OPTIONS])
+@click.command("balances", cls=MbiCommand, params=[ALLOW_STALE_OPTION, *KEY_OPTIONS])
 @click.argument("address")
 @click.option("--asset", help="Show only this asset.")
 @_height_option
@@ -161,6 +187,7 @@ def account_balances(session: Session, address: str, **query: str | int | None) 
       mbi account balances alice --at 2027-01-31
     """
     path = f"/v1/accounts/{path_segment(session.resolve_address(address))}/balances"
+    _check_moment(session, query)
     balances = read_list(session, path, query)
     session.output.document(balances)
     session.output.text(f"Balances {_describe_block(balances)}")
@@ -196,7 +223,7 @@ def complete_account(session: Session, account: dict[str, Any]) -> None:
         account["has_more_locked"] = False
 
 
-@click.command("holders", cls=MbiCommand)
+@click.command("holders", cls=MbiCommand, params=[ALLOW_STALE_OPTION])
 @click.argument("asset")
 @_height_option
 @_at_option
@@ -211,6 +238,7 @@ def asset_holders(session: Session, asset: str, **query: str | int | None) -> No
       mbi asset holders issuer/MYR --at 2027-01-31
     """
     path = f"/v1/assets/{path_segment(require_asset_id(asset))}/holders"
+    _check_moment(session, query)
     holders = read_list(session, path, query)
     decimals = holders["decimals"]
     supply = grouped_units_text(int(holders["supply"]), decimals)

@@ -17,7 +17,7 @@ from tests.cluster.cluster import Cluster
 from tests.cluster.membership import Membership
 from tests.cluster.programs import MBI
 from tests.cluster.waiting import DEADLINE_S, wait_until
-from tests.unit.mbi.commands import mbi
+from tests.unit.mbi.commands import mbi, mbi_json
 
 HOUR_S: Final = 3600
 
@@ -119,5 +119,45 @@ def test_a_bank_layout_and_a_validator_with_its_previous_key(tmp_path: Path) -> 
         stopped.terminate()
         far.wait_for("/v1/consensus", state="no_quorum", missing=[stopped.name])
         assert far.api.request("GET", "/readyz/reads").status == 200
+        assert "stale" not in mbi_json(f"asset list --node {far.entry.http}")
         own.terminate()
         far.wait_for("/v1/status", state="cut_off")
+
+
+@pytest.mark.usefixtures("user")
+def test_commands_do_not_present_a_stale_node_as_current(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with Cluster.build(tmp_path / "net", validators=1) as cluster:
+        observer = cluster.nodes[-1]
+        observer.start()  # Without its validator.
+        observer.wait_for("/v1/status", state="starting")
+        monkeypatch.setenv("MBI_NODE", observer.entry.http)
+        monkeypatch.setenv("MBI_KEYS", str(cluster.network.accounts_directory))
+        exit_codes_if_allowed = {
+            "title show gov-2/LAND:GRN-1024": 0,
+            "title show gov-2/LAND:NEW": 1,
+            "anchor show invoice-17": 1,
+            "order list": 0,
+            "licence show issuer": 0,
+            "attestation list": 0,
+            f"attestation show {'00' * 32}": 1,
+            "account balances alice": 0,
+            "account statement alice": 0,
+            "account statement alice --to 2199-01-01 --csv statement.csv": 0,
+            "asset holders issuer/MYR": 0,
+            "tx send --from alice --to bob --asset issuer/MYR --amount 1 --dry-run": 0,
+        }
+        for line, code in exit_codes_if_allowed.items():
+            assert "--allow-stale" in mbi_json(line, ExitCode.UNREACHABLE)["error"]["detail"]
+            assert "out of date" in mbi_json(f"{line} --allow-stale", code)["stale"]
+        assert "--allow-stale" in mbi("audit proof --key 01", ExitCode.UNREACHABLE).err
+        for line in (
+            "block show 0",
+            "validators",
+            "account history alice",
+            "account balances alice --height 0",
+            "account statement alice --to-height 0",
+        ):
+            assert "out of date" in mbi(line).err
+        mbi("status")

@@ -69,6 +69,8 @@ class Session:
         """The value of ``--chain-id``."""
         self.asset_decimals: dict[str, int] = {}
         """The values of ``--asset-decimals``, by asset id."""
+        self.allows_stale = False
+        """The value of ``--allow-stale``."""
         self.transaction_id: str | None = None
         """The transaction that may have been submitted. An error's JSON document names it."""
         self.interruption_advice: str | None = None

@@ -38,6 +38,8 @@ class Output:
 
     def __init__(self, is_json: bool) -> None:
         self.is_json = is_json
+        self.stale_reason: str | None = None
+        """Why the result may be out of date. The JSON document has it in the field ``stale``."""
 
     def result(self, document: Mapping[str, Any], text: str = "", title: str = "") -> None:
         """Print the result of a command in the selected mode.
@@ -53,8 +55,10 @@ class Output:
         else:
             self.fields(document, title)
 
-    def document(self, value: Any) -> None:
+    def document(self, value: Mapping[str, Any]) -> None:
         """Print the command's JSON document. Does nothing in text mode."""
+        if self.stale_reason is not None:
+            value = {**value, "stale": self.stale_reason}
         if self.is_json:
             print_line(json_text(value))
 

@@ -49,6 +49,7 @@ from mbi.cli.common.base import (
 )
 from mbi.cli.common.effects import describe_fields
 from mbi.cli.common.node_view import OfflineView
+from mbi.cli.common.staleness import ALLOW_STALE_OPTION, require_current, warn_if_stale
 from mbi.cli.operator.homes import read_genesis_file
 from mbi.errors import ApiProblem, ExitCode, IntegrityViolation, UsageError
 from mbi.results import Json
@@ -164,7 +165,7 @@ def verify(
     session.output.fields(summary)
 
 
-@audit.command()
+@audit.command(params=[ALLOW_STALE_OPTION])
 @click.argument("transaction_id", metavar="[ID]", required=False)
 @click.option(
     "--key",
@@ -198,6 +199,10 @@ def proof(
         raise UsageError(
             "--latest applies only to transactions; a state proof always uses the latest block"
         )
+    if key is None:
+        warn_if_stale(session)
+    else:
+        require_current(session)
     client = session.client()
     subject = transaction_id or str(key)
     collection = "state" if transaction_id is None else "transactions"
@@ -308,6 +313,7 @@ def checkpoints(session: Session, genesis: Path | None) -> None:
     opened it. Save or publish the checkpoints. A verifier with a recent checkpoint cannot be
     deceived by a chain that was forged with the keys of former validators.
     """
+    warn_if_stale(session)
     client = session.client()
     trusted_genesis = _load_genesis(client, genesis)
     # A state proof leads from the genesis to the latest header, so it contains every change of the

@@ -34,6 +34,7 @@ from mbi.cli.common.base import (
     Session,
 )
 from mbi.cli.common.confirm import YES_OPTION, Preview, confirm
+from mbi.cli.common.staleness import ALLOW_STALE_OPTION, require_current, warn_if_stale
 from mbi.cli.operator.change_file import (
     ChangeFile,
     merge_approvals,
@@ -158,6 +159,7 @@ def propose(session: Session, /, file: Path, allow_unsafe: bool, **options: Any)
       mbi network propose change.json --set block_transactions_max=1000
       mbi network propose change.json --organisation bank --power deposit --weight 5
     """
+    warn_if_stale(session)
     client = session.client()
     applied_change_count = int(client.get("/v1/consensus")["changes"])
     number = applied_change_count + 1
@@ -183,11 +185,12 @@ def propose(session: Session, /, file: Path, allow_unsafe: bool, **options: Any)
     _print_result(session, file, content, preview)
 
 
-@network.command()
+@network.command(params=[ALLOW_STALE_OPTION])
 @_file_argument
 def show(session: Session, file: Path) -> None:
     """Print the whole effect of CHANGE.json, and which validators have approved it."""
     content = read_change_file(file)
+    require_current(session)
     client = session.client()
     preview = _preview(client, file, content)
     preview.warnings += _dangers(client, content)
@@ -219,6 +222,7 @@ def approve_change(session: Session, file: Path, home: Path, allow_unsafe: bool,
     config, keys = load_config_and_keys(home)
     require_chain(file, content, chain_id(read_genesis(home)).hex(), owner=str(home))
     use_own_node(session, config)  # Points the client at this home's node, unless --node is given.
+    warn_if_stale(session)
     client = session.client()
     preview = _preview(client, file, content)
     dangers = _dangers(client, content) + _own_key_dangers(content.change, home, keys)
@@ -282,6 +286,7 @@ def submit(session: Session, /, file: Path, allow_unsafe: bool, **send_options: 
         raise UsageError(
             f"{file} has no signatures yet; each validator signs it with: mbi network approve"
         )
+    warn_if_stale(session)
     client = session.client()
     preview = _preview(client, file, content)
     _show_and_require_safe(session, preview, _dangers(client, content), allow_unsafe=allow_unsafe)

@@ -57,6 +57,7 @@ from mbi.cli.common.effects import (
     describe_transaction,
 )
 from mbi.cli.common.output import quote
+from mbi.cli.common.staleness import warn_if_stale
 from mbi.cli.tx.files import (
     UnsignedTransaction,
     encode_file,
@@ -522,6 +523,8 @@ def status(session: Session, transaction_id: str) -> None:
     """
     document = {"id": transaction_id, **look_up(session, transaction_id)}
     document["is_given_up"] = has_given_up_key(document)
+    if document["status"] not in FINAL_STATUSES:
+        warn_if_stale(session)
     session.output.document(document)
     if not session.output.is_json:
         _print_status(session, document)

@@ -47,6 +47,7 @@ from mbi.cli.common.effects import (
     failure_text,
     request_simulation,
 )
+from mbi.cli.common.staleness import ALLOW_STALE_OPTION, require_current
 from mbi.cli.common.units import parse_time, relative_time_text
 from mbi.cli.tx.files import UnsignedTransaction
 from mbi.errors import (
@@ -124,6 +125,7 @@ def sending_options(*, require_signers: bool = True) -> list[click.Parameter]:
         click.Option(
             ["--dry-run"], is_flag=True, help="Show what would happen, without submitting."
         ),
+        ALLOW_STALE_OPTION,
         YES_OPTION,
         *OFFLINE_OPTIONS,
         *KEY_OPTIONS,
@@ -260,6 +262,8 @@ def send(
     )
     keys = [session.keys.open(name) for name in signers]
     session.view.require_node()  # Fail now if the node is unreachable or on another chain.
+    if dry_run:
+        require_current(session)
     unsigned = prepare(session, draft, [key.public_key for key in keys], at)
     # Look first, so that the user is not asked to confirm a request that is already done.
     if original_id := _find_original(session, unsigned):
@@ -340,7 +344,7 @@ def simulate_signed(
 ) -> None:
     """Print what a signed transaction would do now. Raise ``OperationFailed`` if it would fail."""
     missing = missing_signers(decoded)
-    session.view.require_node()  # Fail now if the node is unreachable or on another chain.
+    require_current(session)  # This also fails if the node is unreachable or on another chain.
     transaction = Transaction(decoded.wire, chain_id=session.view.chain_id.hex())
     simulation = session.client().simulate(transaction)
     _require_success(simulation, decoded)

@@ -39,7 +39,7 @@ from tests.support.operations import (
 )
 from tests.unit.mbi.commands import mbi, mbi_json
 from tests.unit.mbi.fake_node import FakeNode
-from tests.unit.mbi.test_audit import CHECK, GENESIS, BlockOnDemand, fetch_proof
+from tests.unit.mbi.test_audit import CHECK, GENESIS, fetch_proof, follow_chain
 from tests.unit.waiting import wait_until
 
 ALICE, BOB, CAROL = (format_address(address(name)) for name in ("alice", "bob", "carol"))
@@ -54,7 +54,7 @@ def chain(user: None, monkeypatch: pytest.MonkeyPatch) -> Iterator[Chain]:
     monkeypatch.setenv("MBI_NODE", f"http://127.0.0.1:{port}")
     monkeypatch.setattr(time, "time_ns", lambda: chain.next_time_ms * 1_000_000)
     node = make_observer(chain, NodeConfig(http=HttpConfig(port=port)), Path())
-    monkeypatch.setattr(node, "progress", BlockOnDemand(chain))
+    follow_chain(node, chain, monkeypatch)
     with in_a_thread(serve(node)):
         wait_until(lambda: mbi("block show", None).code == 0)
         yield chain

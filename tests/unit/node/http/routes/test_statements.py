@@ -188,7 +188,7 @@ def test_the_lines_of_a_court_order_say_what_became_of_the_money(
     agencies = itemgetter("ordered_by", "ended_by")
     assert agencies(ledger.items(f"accounts/{ALICE}/statement")[0]) == (["police"], ["court"])
     assert list(map(agencies, ledger.rows(BOB)[:2])) == [("police", "police"), ("police", "")]
-    assert run(["account", "statement", ALICE, "--node", ledger.url]) == 0
+    assert run(["account", "statement", ALICE, "--node", ledger.url, "--allow-stale"]) == 0
     assert "Held under a court order, then seized" in capsys.readouterr().out
 
     # The beneficiary's line does not need the block that contained the order.
