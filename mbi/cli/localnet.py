@@ -19,7 +19,7 @@ import signal
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final, Literal
 
@@ -60,6 +60,7 @@ from mbi.localnet.network import (
     chamber_sizes,
     describe_quorum,
     load_network,
+    lock_directory,
     plan_nodes,
     require_free_ports,
 )
@@ -119,6 +120,16 @@ def _network_option(function: CommandFunction) -> CommandFunction:
         help="Directory of the network.  "
         "[default: the current directory if it contains a network, otherwise ./localnet]",
     )(with_network)
+
+
+@contextlib.contextmanager
+def _locked(network: LocalNetwork) -> Iterator[LocalNetwork]:
+    """Lock a network, and load it again, because another command may have added a node.
+
+    Never wait for readiness under the lock: the quorum may depend on another command's node.
+    """
+    with lock_directory(network.directory):
+        yield load_network(network.directory)
 
 
 @click.group(cls=LocalGroup)
@@ -245,7 +256,8 @@ def compose(
 @_network_option
 def start(session: Session, network: LocalNetwork) -> None:
     """Start or resume all nodes and wait until they are ready."""
-    _start_nodes(session, network.nodes)
+    with _locked(network) as network:
+        _start_nodes(session, network.nodes)
     _wait_ready(session, network.nodes)
     _print_status(session, network)
 
@@ -254,8 +266,9 @@ def start(session: Session, network: LocalNetwork) -> None:
 @_network_option
 def stop(session: Session, network: LocalNetwork) -> None:
     """Stop all nodes."""
-    running = [node.name for node in network.nodes if processes.process_of(node)]
-    killed = _stop_nodes(session, network.nodes)
+    with _locked(network) as network:
+        running = [node.name for node in network.nodes if processes.process_of(node)]
+        killed = _stop_nodes(session, network.nodes)
     session.output.result({"stopped": running, "killed": killed}, f"stopped {len(running)} nodes")
 
 
@@ -305,9 +318,10 @@ def reset(session: Session, network: LocalNetwork, yes: bool) -> None:
     The genesis file, keys and configuration are kept.
     """
     confirm(f"Delete all blocks of {network.directory}?", yes=yes)
-    _stop_nodes(session, network.nodes)
-    with session.output.busy("creating empty databases"):
-        reset_network(network)
+    with _locked(network) as network:
+        _stop_nodes(session, network.nodes)
+        with session.output.busy("creating empty databases"):
+            reset_network(network)
     message = f"reset {network.directory} to its genesis state"
     session.output.result({"reset": str(network.directory)}, message)
 
@@ -413,14 +427,16 @@ def node_group() -> None:
 @_node_argument
 def node_stop(session: Session, name: str, network: LocalNetwork) -> None:
     """Stop a node gracefully (SIGTERM)."""
-    _stop_kill_or_pause_node(session, network.node(name), "stopped")
+    with _locked(network):
+        _stop_kill_or_pause_node(session, network.node(name), "stopped")
 
 
 @node_group.command("kill")
 @_node_argument
 def node_kill(session: Session, name: str, network: LocalNetwork) -> None:
     """Kill a node to simulate a crash (SIGKILL)."""
-    _stop_kill_or_pause_node(session, network.node(name), "killed")
+    with _locked(network):
+        _stop_kill_or_pause_node(session, network.node(name), "killed")
 
 
 @node_group.command("pause")
@@ -430,7 +446,8 @@ def node_pause(session: Session, name: str, network: LocalNetwork) -> None:
 
     Resume it with `mbi localnet node start`.
     """
-    _stop_kill_or_pause_node(session, network.node(name), "paused")
+    with _locked(network):
+        _stop_kill_or_pause_node(session, network.node(name), "paused")
 
 
 def _stop_kill_or_pause_node(
@@ -457,9 +474,10 @@ def _stop_kill_or_pause_node(
 def node_start(session: Session, name: str, network: LocalNetwork, no_wait: bool) -> None:
     """Start or resume a node and wait until it is ready."""
     node = network.node(name)
-    if processes.state_of(node) == "running":
-        raise OperationFailed(f"node {name} is already running")
-    _start_nodes(session, [node])
+    with _locked(network):
+        if processes.state_of(node) == "running":
+            raise OperationFailed(f"node {name} is already running")
+        _start_nodes(session, [node])
     if not no_wait:
         _wait_ready(session, [node])
     session.output.result(processes.node_status(node), f"node {name} started")
@@ -478,9 +496,10 @@ def node_add(session: Session, name: str, network: LocalNetwork) -> None:
     Example:
       mbi localnet node add com-3 --dir demo
     """
-    with session.output.busy("creating keys and database"):
-        network, node = add_node(network, name)
-    _start_nodes(session, [node])
+    with _locked(network) as network:
+        with session.output.busy("creating keys and database"):
+            network, node = add_node(network, name)
+        _start_nodes(session, [node])
     _wait_ready(session, [node])
     message = f"node {name} is running as an observer at {node.http}"
     session.output.result(processes.node_status(node), message)

@@ -17,9 +17,12 @@ No file contains the location of the directory, so it can be copied or moved.
 from __future__ import annotations
 
 import errno
+import fcntl
+import os
 import re
 import socket
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final, Literal
 
@@ -299,6 +302,21 @@ def require_free_ports(nodes: Iterable[NodeEntry]) -> None:
 def home_of(directory: Path, name: str) -> str:
     """Return the absolute path of a node's home in a network's directory."""
     return str(directory.resolve() / "nodes" / name)
+
+
+@contextmanager
+def lock_directory(directory: Path) -> Iterator[None]:
+    """Wait until no other command is changing a network's files or processes, and keep them out.
+
+    Without the lock, two commands could start the same node, and the pid file could name the
+    process that failed. No command would find the other one. The lock ends if its process dies.
+    """
+    descriptor = os.open(directory, os.O_RDONLY)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(descriptor)
 
 
 def load_network(directory: Path) -> LocalNetwork:

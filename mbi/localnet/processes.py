@@ -78,7 +78,7 @@ def start_node(
     Returns:
         The new process.
     """
-    with node.log_path.open("ab") as log:
+    with node.log_path.open("ab") as log, _sighup_blocked():
         process = subprocess.Popen(
             [*NODE_COMMAND, "--home", node.home],
             cwd=node.home,
@@ -97,6 +97,19 @@ def start_node(
         # that the process is still running.
         process.returncode = 0
     return process
+
+
+@contextmanager
+def _sighup_blocked() -> Iterator[None]:
+    """Block SIGHUP, also in new child processes. A node unblocks it once it has a handler.
+
+    ``mbi localnet node add`` sends that signal, which would kill a node that is still starting.
+    """
+    previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGHUP])
+    try:
+        yield
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, previous_mask)
 
 
 @contextmanager
