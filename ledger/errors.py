@@ -25,8 +25,8 @@ _KEY_TEXT: Final = re.compile(
     r"(-----BEGIN [A-Z]|MC4CAQAw|b3BlbnNzaC1r|LS0tLS1CRUdJ)[\w\s+/=\\-]*|pin-value=.*"
 )
 """Matches PEM, the base64 of a PKCS#8 key, of an OpenSSH key or of PEM, and a PIN in a URI."""
-_RANDOM_TEXT: Final = re.compile(r"[0-9A-Fa-f]{32,}|[A-Za-z0-9+/]{43}=")
-"""Matches a seed or the secret of a hash lock in hex or base64, but also a public id."""
+_RANDOM_TEXT: Final = re.compile(r"[0-9A-Fa-f]{32,}|[\w+/-]{43}=|(?<![\w/-])[\w-]{43}(?![\w/-])")
+"""Matches a seed or a hash lock's secret in hex, base64 or base64url, but also a public id."""
 _QUOTED_CHARACTERS_MAX: Final = 80
 
 

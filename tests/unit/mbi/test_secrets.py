@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from base64 import b64encode
+from base64 import b64encode, urlsafe_b64encode
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
@@ -33,6 +33,7 @@ SECRETS: list[Any] = [
     SEED.hex(),
     SEED.hex().upper(),
     b64encode(SEED).decode(),
+    urlsafe_b64encode(SEED).decode().rstrip("="),
     f"pkcs11:token=a;object=b?pin-value={PASSPHRASE}",
 ]
 CLIENT = mbi.Client("http://127.0.0.1:1", retry=False)
