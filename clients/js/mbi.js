@@ -24,6 +24,7 @@ import {
   formatAddress,
   hex,
   isHex,
+  isPlainObject,
   pack,
   tagged,
   taggedHash,
@@ -72,13 +73,15 @@ function rejectSurplus(surplus, usage) {
   if (surplus.length > 0) throw new MbiError("invalid_field", `too many arguments; use ${usage}`);
 }
 
-/** Copy operations before a call first waits, because the caller may then reuse its objects. */
-function copyOperations(operations) {
-  try {
-    return operations === NO_OPERATIONS ? operations : structuredClone(operations);
-  } catch {
-    return operations; // They are not plain data, so validation rejects them with a clear error.
-  }
+/**
+ * Copy JSON data before a call first waits, because the caller may then reuse its objects. Unlike
+ * `structuredClone`, this also copies a proxy. Other values are left for validation to reject.
+ */
+function copyData(value) {
+  if (value === NO_OPERATIONS) return value;
+  if (Array.isArray(value)) return value.map(copyData);
+  if (!isPlainObject(value)) return value;
+  return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, copyData(item)]));
 }
 
 // --- Keys ----------------------------------------------------------------------------------------
@@ -428,7 +431,7 @@ export class Client {
    */
   async sign(key, sender, operations, options = {}, ...surplus) {
     rejectSurplus(surplus, "sign(key, sender, operations, { idempotencyKey, memo })");
-    const draft = await this.#draft(sender, copyOperations(operations), options);
+    const draft = await this.#draft(sender, copyData(operations), options);
     return sign(draft.schema, draft.chainId, key, draft.transaction);
   }
 
@@ -496,7 +499,7 @@ export class Client {
     validateKeys(options, ["memo", "validForMs", "idempotencyKey", "secretIsPublic"], "options");
     // The caller could change its objects while this call waits, but all attempts must be the same.
     const ownOptions = { ...options };
-    const ownOperations = copyOperations(operations);
+    const ownOperations = copyData(operations);
     operationsToWire(await this.schema(), ownOperations);
     return this.#sendingSlots.run(() => this.#send(key, sender, ownOperations, ownOptions));
   }

@@ -229,7 +229,7 @@ const pay = (through, amount, options) =>
   through.send(key, alice.address, [payment(amount)], options);
 
 test("a caller may reuse its operation as soon as it has called send", async () => {
-  const operation = payment("1");
+  const operation = new Proxy(payment("1"), {}); // Like the reactive state of a web framework.
   const sending = client.send(key, alice.address, [operation]);
   operation.amount = "2";
   const { changes } = await client.request(`/v1/transactions/${(await sending).id}`);
