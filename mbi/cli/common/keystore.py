@@ -16,7 +16,7 @@ from typing import Final
 import click
 
 from ledger.crypto import SigningKey
-from ledger.errors import quote_input
+from ledger.errors import hide_secrets, quote_input
 from ledger.instruments.accounts import address_of
 from ledger.values import format_address
 from mbi.errors import UsageError
@@ -156,7 +156,8 @@ class KeyStore:
         path = self.path(name)
         if not path.exists():
             reason = f"does not exist ({self.describe()}); create a key with: mbi keys new NAME"
-            raise KeyFileError("key_file_missing", path, reason)
+            # A seed in base64url is also a valid name.
+            raise KeyFileError("key_file_missing", path.with_name(hide_secrets(path.name)), reason)
         return path
 
     def _read_passphrase(self, name: str, *, is_new: bool = False) -> bytes:

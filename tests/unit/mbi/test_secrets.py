@@ -55,7 +55,7 @@ def chain_of(error: BaseException | None) -> str:
     "call",
     [
         mbi.Key.load,
-        mbi.Client,
+        lambda text: mbi.Client(f"{text} "),
         CLIENT.get,
         lambda text: CLIENT.account(KEY, address=text),
         lambda text: CLIENT.balance(KEY.address, text),
