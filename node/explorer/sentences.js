@@ -214,7 +214,7 @@ function describeDischarge(event, transaction) {
 
 /**
  * Return the events of a transaction that have the same type and settlement as `event`. Those that
- * concern the page's subject come first, because a sentence may name only the first few.
+ * concern the page's subject come first, so that a long sentence begins with it.
  */
 function eventsLike(event, transaction) {
   const rank = (other) => (concerns(other, transaction.pageSubject) ? 0 : 1);

@@ -74,8 +74,8 @@ class Session:
         self.transaction_id: str | None = None
         """The transaction that may have been submitted. An error's JSON document names it."""
         self.interruption_advice: str | None = None
-        """What may still take effect if the user presses Ctrl-C now, and what to do about it. A
-        command sets this before it sends a request that changes something."""
+        """The message for Ctrl-C, which names the request that may still take effect and says what
+        to do. A command sets it before it sends a request that changes the ledger."""
 
     @cached_property
     def settings(self) -> Settings:
