@@ -260,15 +260,22 @@ class BlockTree:
         return is_parent_known and 0 < distance <= UNREQUESTED_HEIGHTS_MAX
 
     def shrink(self, blocks_max: int) -> None:
-        """Evict the lowest blocks until at most ``blocks_max`` remain.
+        """Evict blocks until at most ``blocks_max`` remain.
 
-        The descendants of an evicted block lose their VALID verdict.
+        Blocks beyond the reach of a chain segment go first, and then the lowest ones. A node that
+        is catching up keeps receiving the latest proposals, which must not displace the segment
+        that it needs next. The descendants of an evicted block lose their VALID verdict.
         """
         excess = len(self._blocks) - blocks_max
         if excess <= 0:
             return
-        by_height = sorted(self._blocks.items(), key=lambda item: item[1].header.height)
-        for block_hash, _ in by_height[:excess]:
+        reach = self.final.height + UNREQUESTED_HEIGHTS_MAX
+
+        def eviction_order(block_hash: Digest) -> tuple[bool, Height]:
+            height = self._blocks[block_hash].header.height
+            return height <= reach, height
+
+        for block_hash in sorted(self._blocks, key=eviction_order)[:excess]:
             del self._blocks[block_hash]
         self._reset_orphaned_verdicts()
 

@@ -185,6 +185,16 @@ def test_shrinking_leaves_no_valid_block_without_its_path() -> None:
     assert len(tree) == 4
 
 
+def test_the_latest_proposals_do_not_displace_a_fetched_segment(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Otherwise a node whose tree has filled up while it was behind would never catch up."""
+    monkeypatch.setattr("consensus.blocks.UNREQUESTED_HEIGHTS_MAX", 2)
+    tree = make_tree(*CHAIN)
+    tree.shrink(4)
+    assert [b for b in CHAIN if tree.get(b.hash)] == [*CHAIN[:2], *CHAIN[4:]]
+
+
 def test_a_block_on_an_abandoned_fork_loses_its_valid_verdict() -> None:
     """A descendant of a removed block conflicts with the chain, even if it was VALID before."""
     lost = NET.block(2, NET.block(1, time_ms=9_999))
