@@ -29,14 +29,12 @@ from ledger.validators import VoteKind
 from ledger.values import ZERO_DIGEST, Epoch, Height, StrictDecoder, TimeMs, View, encode
 from node.admission.pipeline import Admission
 from node.blocks.pool import BlockPool, PoolBlock
-from node.http.routes import snapshot
 from node.sync import fetcher, fetches, server
 from node.sync.fetcher import Fetcher
 from node.sync.fetches import BlockFetch, ChainFetch, FetchContext, TransactionFetch
 from node.sync.server import SyncServer
 from p2p.errors import RequestError
 from p2p.messages import (
-    BLOCK_WIRE_BYTES_MAX,
     BlockResponse,
     ChainResponse,
     GetBlock,
@@ -46,15 +44,12 @@ from p2p.messages import (
     Response,
     Transactions,
 )
-from p2p.protocol import Limits
 from tests.support.chain import Chain
 from tests.support.genesis import make_network
 from tests.support.node import DEADLINE_S, InlineVerifier, make_core, until
 
 HONEST = PeerId(b"h" * 32)
 LIAR = PeerId(b"l" * 32)
-LARGEST_BLOCK_S = BLOCK_WIRE_BYTES_MAX * 8 / 1_900_000
-"""Time for the largest block on a link of 2 Mbit/s, of which packet headers take a twentieth."""
 
 
 Behaviour = Callable[[Request], Response | None]
@@ -80,8 +75,6 @@ class Harness:
     """Whether a segment is executed as soon as its certificate arrives."""
     unresponsive: set[PeerId] = field(default_factory=set)
     """The peers whose requests never complete."""
-    transfer_s: float = 0.0
-    """How long a response would take. A request with a shorter timeout fails."""
 
     def __post_init__(self) -> None:
         # The source chain is still at its genesis here, so the node starts at height 0.
@@ -105,7 +98,7 @@ class Harness:
         if peer in self.unresponsive:
             await asyncio.Event().wait()
         response = self.peers[peer](message)
-        if response is None or self.transfer_s > timeout_s:
+        if response is None:
             raise RequestError("gone")
         return response
 
@@ -332,41 +325,6 @@ def test_a_slow_peer_cannot_keep_the_fetch_to_itself(harness: Harness) -> None:
     assert asked == [HONEST, LIAR, LIAR, *[HONEST] * 4]
 
 
-def test_a_segment_of_the_largest_blocks_arrives_at_2_mbit_per_second(harness: Harness) -> None:
-    """Eight full blocks and an empty one share a finalization."""
-    harness.source.certified_every = 15
-    harness.source.blocks(9)
-    harness.mark_executed(Height(6), is_boundary=True)
-    context = FetchContext(core=harness.core, pool=harness.pool, peers=harness)
-    fetch = ChainFetch(context, FetchChain(Height(7), None, (HONEST,)), now_ms=0)
-    page_ms = int(LARGEST_BLOCK_S * 1000)
-    found = None
-    for now_ms in range(0, 9 * page_ms, page_ms):
-        request = fetch.next_request(now_ms)
-        assert request is not None
-        page = harness.honest(replace(request.message, count=1))
-        found = fetch.on_response(HONEST, page, now_ms + page_ms)
-    assert len(found or ()) == 9
-
-
-def test_a_peer_that_drips_pages_without_a_certificate_is_logged_and_replaced(
-    harness: Harness, caplog: pytest.LogCaptureFixture
-) -> None:
-    harness.source.certified_every = 16
-    harness.source.blocks(10)
-    harness.mark_executed(Height(6), is_boundary=True)
-    harness.peers[LIAR] = harness.honest
-    context = FetchContext(core=harness.core, pool=harness.pool, peers=harness)
-    fetch = ChainFetch(context, FetchChain(Height(7), None, (LIAR,)), now_ms=0)
-    now_ms = 0
-    while (request := fetch.next_request(now_ms)) is not None and request.peer == LIAR:
-        now_ms += fetch.request_timeout_ms - 1
-        fetch.on_response(LIAR, harness.honest(replace(request.message, count=1)), now_ms)
-    assert request is not None
-    assert fetch.on_response(HONEST, harness.honest(request.message), now_ms)
-    assert caplog.messages == ["segment_timed_out"]
-
-
 def test_a_chain_fetch_ends_when_its_last_peer_has_disconnected(harness: Harness) -> None:
     """The peer leaves while its segment is verified, just before the pass is refilled."""
     context = FetchContext(core=harness.core, pool=harness.pool, peers=harness)
@@ -398,10 +356,12 @@ async def test_a_fetch_for_a_certified_block_replaces_one_that_follows_a_claim(
     assert harness.heights() == ALL
 
 
+@pytest.mark.parametrize("limit", ["SEGMENT_BYTES_MAX", "UNREQUESTED_HEIGHTS_MAX"])
 async def test_pages_without_a_certificate_are_limited_and_discarded(
-    harness: Harness, monkeypatch: pytest.MonkeyPatch
+    harness: Harness, monkeypatch: pytest.MonkeyPatch, limit: str
 ) -> None:
-    monkeypatch.setattr(fetches, "SEGMENT_PAGES_MAX", 2)
+    first_bytes = len(encode(harness.source.steps[1].block))
+    monkeypatch.setattr(fetches, limit, first_bytes + 1 if limit == "SEGMENT_BYTES_MAX" else 1)
     request_count = 0
 
     def unproven(request: Request) -> Response:
@@ -472,19 +432,6 @@ async def test_an_unresponsive_peer_delays_a_block_fetch_only_briefly(
     async with asyncio.timeout(DEADLINE_S):
         await harness.fetcher.fetch_block(FetchBlock(wanted, (LIAR,)))
     assert harness.heights() == [1]
-
-
-async def test_three_copies_of_the_largest_block_arrive_at_2_mbit_per_second(
-    harness: Harness,
-) -> None:
-    harness.transfer_s = 3 * LARGEST_BLOCK_S
-    await harness.fetcher.fetch_block(FetchBlock(harness.source.steps[1].digest, ()))
-    assert harness.heights() == [1]
-
-
-def test_a_sender_does_not_disconnect_a_node_that_reads_at_2_mbit_per_second() -> None:
-    assert Limits().write_stall_s > 3 * LARGEST_BLOCK_S
-    assert BLOCK_WIRE_BYTES_MAX / snapshot.READ_BYTES_PER_S_MIN > LARGEST_BLOCK_S
 
 
 def test_a_silent_peer_does_not_keep_a_block_fetch_from_asking_the_others_again(

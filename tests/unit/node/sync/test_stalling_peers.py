@@ -1,0 +1,161 @@
+"""A chain fetch does not wait for one peer, and still completes on a slow link."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import cast
+
+import pytest
+from msgspec.structs import replace
+
+from consensus.ports import FetchChain, PeerId
+from ledger.values import Height
+from node.blocks.pool import PoolBlock
+from node.sync.fetches import (
+    LAST_PLACE_TIMEOUT_MS,
+    REJOIN_INTERVAL_MS,
+    REQUEST_TIMEOUT_MS,
+    SEGMENT_PLACES_MIN,
+    SEGMENT_STAGGER_MS,
+    SEGMENT_TIMEOUT_MS,
+    ChainFetch,
+    FetchContext,
+)
+from p2p.messages import ChainResponse, Request
+from tests.support.chain import Chain
+from tests.support.genesis import make_network
+from tests.unit.node.sync.test_sync import Harness
+from tests.unit.test_limits import LARGEST_BLOCK_MS
+
+TICK_MS = 100
+HEAD = 60
+SLACK_MS = 1_000
+"""Time for the honest peer's pages, on top of the delay that the faulty peers may cause."""
+
+
+@dataclass(frozen=True)
+class Peer:
+    """How a peer serves the true chain."""
+
+    delay_ms: int = 0
+    page_blocks: int = HEAD
+    has_certificates: bool = True
+    link_ms: int = 0
+    """The time for which a page would occupy the node's link, if it had the link to itself."""
+    first_answer_ms: int = 0
+    """The peer's requests fail until this time."""
+
+
+HONEST = Peer()
+SILENT = Peer(delay_ms=10**9)
+DRIPPING = Peer(delay_ms=REQUEST_TIMEOUT_MS - TICK_MS, page_blocks=1, has_certificates=False)
+JUST_IN_TIME = Peer(delay_ms=SEGMENT_STAGGER_MS - TICK_MS, page_blocks=1, has_certificates=False)
+SLOW_WITH_PROOFS = Peer(delay_ms=SEGMENT_STAGGER_MS - TICK_MS, page_blocks=1)
+
+
+@dataclass
+class Transfer:
+    """A request whose response has not arrived."""
+
+    message: Request
+    asked_ms: int
+    link_ms: float
+    """The time on the link that the response still needs."""
+
+
+class CatchUp:
+    """A chain fetch in virtual time. The first peers are the validators, and the rest observers."""
+
+    def __init__(self, peers: Sequence[Peer], validators: int = 4, certified_every: int = 1):
+        source = Chain(make_network((validators + 1) // 2, validators // 2))
+        source.certified_every = certified_every
+        self.harness = Harness(source)
+        source.blocks(HEAD)
+        ids = [PeerId(member.node_key) for member in source.members.members[1:]]
+        ids += [PeerId(bytes([number]) * 32) for number in range(len(peers))]
+        self.peers = dict(zip(ids, peers, strict=False))
+        self.harness.peers = dict.fromkeys(self.peers, self.harness.honest)
+        context = FetchContext(core=self.harness.core, pool=self.harness.pool, peers=self.harness)
+        self.fetch = ChainFetch(context, FetchChain(Height(1), None, (ids[0],)), now_ms=0)
+        self.transfers: dict[PeerId, Transfer] = {}
+        self.concurrency_max = 0
+
+    def time_to_height_ms(self, height: int = HEAD) -> int:
+        for now_ms in range(0, 2 * SEGMENT_TIMEOUT_MS, TICK_MS):
+            self._deliver_responses(now_ms)
+            if self.harness.core.progress.height >= height:
+                return now_ms
+            while (request := self.fetch.next_request(now_ms)) is not None:
+                link_ms = self.peers[request.peer].link_ms
+                self.transfers[request.peer] = Transfer(request.message, now_ms, link_ms)
+            self.concurrency_max = max(self.concurrency_max, len(self.transfers))
+        raise AssertionError("the node did not catch up")
+
+    def _deliver_responses(self, now_ms: int) -> None:
+        share_ms = TICK_MS / max(1, len(self.transfers))
+        for peer_id, transfer in list(self.transfers.items()):
+            peer = self.peers[peer_id]
+            transfer.link_ms -= share_ms
+            waited_ms = now_ms - transfer.asked_ms
+            if waited_ms >= REQUEST_TIMEOUT_MS or now_ms < peer.first_answer_ms:
+                page = None
+            elif waited_ms >= peer.delay_ms and transfer.link_ms <= 0:
+                request = replace(transfer.message, count=peer.page_blocks)
+                page = cast("ChainResponse", self.harness.honest(request))
+                page = page if peer.has_certificates else replace(page, certificate=None)
+            else:
+                continue
+            del self.transfers[peer_id]
+            if found := self.fetch.on_response(peer_id, page, now_ms):
+                blocks = [PoolBlock(digest, block, []) for digest, block in found]
+                self.fetch.accept(peer_id, blocks, now_ms)
+
+
+@pytest.mark.parametrize("faulty", [SILENT, DRIPPING, JUST_IN_TIME, SLOW_WITH_PROOFS])
+@pytest.mark.parametrize("faulty_count", [1, 3, 4])
+def test_each_faulty_validator_costs_one_short_delay(faulty: Peer, faulty_count: int) -> None:
+    """Consensus has named only the first of them, and they are all asked before the honest one."""
+    catch_up = CatchUp([*[faulty] * faulty_count, HONEST], validators=3 * faulty_count + 1)
+    assert catch_up.time_to_height_ms() <= faulty_count * SEGMENT_STAGGER_MS + SLACK_MS
+    assert catch_up.harness.penalties == []
+
+
+@pytest.mark.parametrize("faulty", [SILENT, DRIPPING, JUST_IN_TIME])
+def test_more_faulty_peers_than_places_cannot_hold_them_all(faulty: Peer) -> None:
+    catch_up = CatchUp([*[faulty] * (SEGMENT_PLACES_MIN + 1), HONEST])
+    turn_ms = LAST_PLACE_TIMEOUT_MS + REQUEST_TIMEOUT_MS
+    assert catch_up.time_to_height_ms() <= 3 * SEGMENT_STAGGER_MS + 2 * turn_ms
+    assert catch_up.concurrency_max == SEGMENT_PLACES_MIN
+
+
+def test_a_peer_whose_request_failed_is_asked_again_while_another_one_stalls() -> None:
+    catch_up = CatchUp([DRIPPING, Peer(first_answer_ms=10_000)])
+    assert catch_up.time_to_height_ms() <= 10_000 + REJOIN_INTERVAL_MS + SLACK_MS
+
+
+def test_a_short_segment_does_not_cancel_a_longer_one_that_is_on_its_way() -> None:
+    """The faulty peer proves one block just after the honest peer has been asked."""
+    catch_up = CatchUp([Peer(delay_ms=SEGMENT_STAGGER_MS + TICK_MS, page_blocks=1), Peer(500)])
+    assert catch_up.time_to_height_ms() <= SEGMENT_STAGGER_MS + SLACK_MS
+
+
+def test_the_largest_blocks_are_not_downloaded_twice_at_2_mbit_per_second() -> None:
+    catch_up = CatchUp([Peer(page_blocks=1, link_ms=LARGEST_BLOCK_MS)] * 3)
+    catch_up.time_to_height_ms(10)
+    assert catch_up.concurrency_max == 1
+
+
+def test_a_segment_of_eight_of_the_largest_blocks_arrives_from_nine_peers_on_that_link() -> None:
+    peers = [Peer(page_blocks=1, link_ms=LARGEST_BLOCK_MS)] * 9
+    assert CatchUp(peers, 10, certified_every=8).time_to_height_ms(8) < SEGMENT_TIMEOUT_MS
+
+
+def test_a_peer_that_drips_pages_until_the_deadline_is_logged_and_dropped(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    catch_up = CatchUp([DRIPPING])
+    with pytest.raises(AssertionError, match="did not catch up"):
+        catch_up.time_to_height_ms()
+    assert catch_up.fetch.is_done
+    assert caplog.messages == ["segment_timed_out"]

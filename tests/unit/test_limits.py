@@ -1,0 +1,85 @@
+"""The relations between limits whose violation would stall a network or strand a node."""
+
+from __future__ import annotations
+
+from consensus import engine
+from consensus.blocks import UNREQUESTED_HEIGHTS_MAX
+from consensus.catchup import EXPECTED_BLOCKS_MAX, FETCH_BY_HASH_MAX
+from consensus.messages import PAYLOAD_BYTES_MAX, SKIPS_MAX
+from consensus.ports import Timing
+from consensus.rules import EXECUTION_LAG_MAX
+from ledger.block import BLOCK_BYTES_MAX, BLOCK_TRANSACTIONS_MAX, PARENT_CERTIFICATE_BYTES_MAX
+from ledger.records import VALIDITY_WINDOW_MS_MAX
+from ledger.validators import VALIDATORS_MAX
+from ledger.values import DIGEST_BYTES
+from ledger.weight import TRANSACTION_WEIGHT_MAX
+from node.admission.queue import QUEUE_WEIGHT_MAX
+from node.blocks import pool
+from node.blocks.validation import CLOCK_WAIT_MS_MAX
+from node.core.epochs import SET_BYTES_MAX
+from node.core.mempool import SENDER_WEIGHT_MAX
+from node.home.config import DEV_RETENTION_S_MIN
+from node.http.routes.snapshot import READ_BYTES_PER_S_MIN
+from node.sync import fetches
+from node.sync.requests import QUEUED_REQUESTS_MAX
+from node.sync.server import PAGE_BYTES_MAX
+from p2p.messages import BLOCK_WIRE_BYTES_MAX, CHAIN_BLOCKS_MAX
+from p2p.protocol import FRAME_BYTES_MAX, QUEUE_LIMITS, Limits
+
+SLOW_LINK_BYTES_PER_S = 1_900_000 // 8
+"""A link of 2 Mbit/s, of which packet headers take a twentieth."""
+LARGEST_BLOCK_MS = 1000 * BLOCK_WIRE_BYTES_MAX // SLOW_LINK_BYTES_PER_S
+FIELDS_BYTES = 512
+"""An upper bound for a header, and for the small fields of a certificate or a message."""
+CERTIFICATE_BYTES = 64 * VALIDATORS_MAX + FIELDS_BYTES
+
+
+def test_a_segment_fits_the_tree_which_fits_the_pool() -> None:
+    assert CHAIN_BLOCKS_MAX <= UNREQUESTED_HEIGHTS_MAX <= engine.BLOCKS_MAX
+    assert engine.BLOCKS_MAX + fetches.BACKLOG_BLOCKS_MAX <= pool.BLOCKS_MAX
+    assert FETCH_BY_HASH_MAX <= EXPECTED_BLOCKS_MAX
+
+
+def test_the_longest_honest_segment_is_not_discarded() -> None:
+    """A node that fetched blocks by hash also serves them without certificates."""
+    full_bytes = max(EXECUTION_LAG_MAX, FETCH_BY_HASH_MAX) * BLOCK_WIRE_BYTES_MAX
+    empty_bytes = UNREQUESTED_HEIGHTS_MAX * (FIELDS_BYTES + CERTIFICATE_BYTES)
+    assert full_bytes + empty_bytes <= fetches.SEGMENT_BYTES_MAX
+
+
+def test_the_largest_messages_fit_a_frame_and_a_queue() -> None:
+    body_bytes = max(BLOCK_BYTES_MAX + 5 * BLOCK_TRANSACTIONS_MAX, SET_BYTES_MAX)
+    assert CERTIFICATE_BYTES <= PARENT_CERTIFICATE_BYTES_MAX
+    assert FIELDS_BYTES + PARENT_CERTIFICATE_BYTES_MAX + body_bytes <= BLOCK_WIRE_BYTES_MAX
+    assert max(DIGEST_BYTES * BLOCK_TRANSACTIONS_MAX, SET_BYTES_MAX) <= PAYLOAD_BYTES_MAX
+    page_bytes = max(BLOCK_WIRE_BYTES_MAX, PAGE_BYTES_MAX) + CERTIFICATE_BYTES
+    proposal_bytes = PAYLOAD_BYTES_MAX + (SKIPS_MAX + 2) * CERTIFICATE_BYTES
+    assert FIELDS_BYTES + max(page_bytes, proposal_bytes) <= FRAME_BYTES_MAX
+    assert min(limit.bytes_max for limit in QUEUE_LIMITS.values()) >= FRAME_BYTES_MAX
+    assert Limits().bytes_burst >= FRAME_BYTES_MAX
+    assert Limits().requests_max <= QUEUED_REQUESTS_MAX
+
+
+def test_the_largest_blocks_meet_their_deadlines_at_2_mbit_per_second() -> None:
+    shared_ms = fetches.SEGMENT_PLACES_MIN * LARGEST_BLOCK_MS
+    assert LARGEST_BLOCK_MS < fetches.SEGMENT_STAGGER_MS
+    assert shared_ms < fetches.REQUEST_TIMEOUT_MS
+    assert shared_ms < 1000 * Limits().write_stall_s
+    assert EXECUTION_LAG_MAX * shared_ms < fetches.SEGMENT_TIMEOUT_MS
+    assert READ_BYTES_PER_S_MIN < SLOW_LINK_BYTES_PER_S
+
+
+def test_the_last_place_has_time_for_eight_of_them_at_10_mbit_per_second() -> None:
+    assert EXECUTION_LAG_MAX * LARGEST_BLOCK_MS / 5 < fetches.LAST_PLACE_TIMEOUT_MS
+
+
+def test_the_heaviest_transaction_can_be_admitted() -> None:
+    assert min(QUEUE_WEIGHT_MAX, SENDER_WEIGHT_MAX) >= TRANSACTION_WEIGHT_MAX
+
+
+def test_a_node_keeps_the_blocks_in_which_it_looks_for_repeated_transactions() -> None:
+    assert VALIDITY_WINDOW_MS_MAX < 1000 * DEV_RETENTION_S_MIN
+
+
+def test_some_retry_finds_an_early_block_within_the_wait_for_the_clock() -> None:
+    assert Timing().retry_ms < CLOCK_WAIT_MS_MAX
