@@ -5,4 +5,6 @@
 - ``keys`` validates the public keys in operations, which is the most expensive step.
 - ``pipeline`` validates transactions in groups and adds them to the mempool. Its ``Admission``
   class is the entry point of this package.
+- ``gossip`` sends pending transactions to peers.
+- ``recheck`` removes the pending transactions that admission would now reject.
 """

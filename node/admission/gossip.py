@@ -90,15 +90,11 @@ class Gossip:
     def _overdue(self, now_ms: TimeMs, after_ms: int, count: int) -> list[bytes]:
         """Return the oldest ``count`` overdue transactions, or as many as fit ``RESEND_BYTES``."""
         core = self._core
-        final_ms = core.chain.head().header.time_ms
-        # This node's clock may have been set back, which does not affect its peers.
-        rules = AdmissionRules(core.state, max(now_ms, final_ms), final_ms)
+        rules = pending_rules(core, now_ms)
         wires: list[bytes] = []
         total_bytes = 0
         for entry in overdue_entries(core.mempool, now_ms, after_ms):
-            try:
-                rules.validate(entry.transaction)
-            except LedgerError:
+            if not is_admissible(rules, entry):
                 # Its sender has been frozen or has new keys, for example. Peers would reject every
                 # repeat and charge this node for it, and the later transactions would get no turn.
                 continue
@@ -107,6 +103,22 @@ class Gossip:
                 break
             wires.append(entry.transaction.wire)
         return wires
+
+
+def pending_rules(core: Core, now_ms: TimeMs) -> AdmissionRules:
+    """Return the rules that peers would apply to this node's pending transactions."""
+    final_ms = core.chain.head().header.time_ms
+    # This node's clock may have been set back, which does not affect its peers.
+    return AdmissionRules(core.state, max(now_ms, final_ms), final_ms)
+
+
+def is_admissible(rules: AdmissionRules, entry: Entry) -> bool:
+    """Return whether a pending transaction still passes the admission rules."""
+    try:
+        rules.validate(entry.transaction)
+    except LedgerError:
+        return False
+    return True
 
 
 def overdue_entries(mempool: Mempool, now_ms: TimeMs, after_ms: int) -> Iterator[Entry]:

@@ -2,7 +2,8 @@
 
 A transaction enters after its encoding, its sender's authority and its signatures have been
 checked. It leaves when its block is final, or when no block can include it any more. In the second
-case, the mempool remembers the reason so that the client can look it up by transaction id.
+case, the mempool remembers the reason so that the client can look it up by transaction id. A
+transaction that admission would now reject leaves without a reason (``node.admission.recheck``).
 
 All limits are in transaction *weight*, an estimate of CPU time that also grows with size
 (``ledger.weight``). Separately, the validators give each organisation a *throughput weight*.
@@ -351,7 +352,11 @@ class Mempool:
             elif transaction.transaction.until_ms > latest_expiry_ms:
                 # The expiry is too far ahead for the new validity window. No reason is recorded,
                 # because the transaction becomes valid again as its expiry gets closer.
-                self._remove(transaction.id)
+                self.forget(transaction.id)
+
+    def forget(self, transaction_id: Digest) -> None:
+        """Remove a transaction that another node may still include, and so record no reason."""
+        self._remove(transaction_id)
 
     def _record_drop(self, transaction_id: Digest, reason: Dropped) -> None:
         self._drop_reasons[transaction_id] = reason
