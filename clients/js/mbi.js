@@ -457,8 +457,8 @@ export class Client {
    *
    * This does not protect the secret of a hash lock: a claim that fails still publishes it.
    * Use {@link Client#send} for a claim.
-   * @returns The outcome. Check its `status`: only `finalized` means success, and `pending` means
-   *   that the transaction was not yet final when the wait ended.
+   * @returns The outcome. Check its `status`: only `finalized` means success. `pending` and
+   *   `unknown` mean that the transaction may still succeed, so do not sign it again.
    * @throws {MbiError} If the node rejects the transaction. The code `idempotency_duplicate` means
    *   that the transaction `originalId` carried out the request earlier: this one is not a new
    *   payment, and the request must not be signed again.
@@ -668,8 +668,9 @@ export class Client {
       const isLate = performance.now() >= deadlineMs;
       if (!mayBeAccepted && (isLate || !isTemporary)) return outcome;
       if (isLate) {
+        const reason = outcome.detail ?? `its status is ${outcome.status}`;
         const message =
-          `the outcome of transaction ${signed.id} is unknown (${outcome.detail ?? "pending"}); ` +
+          `the outcome of transaction ${signed.id} is unknown (${reason}); ` +
           "look it up, or repeat the call if it has an idempotency key";
         throw new MbiError("outcome_unknown", message, { transactionId: signed.id });
       }

@@ -77,7 +77,8 @@ class Outcome(ResponseModel):
     `duplicate`: the transaction `original_id` carried out this request earlier, so this one has no
     effect; do not sign the request again. `failed`: included in a final block, but its operations
     had no effect. `rejected`: not accepted by this node. `expired`: not included before its
-    `until_ms`, so it can never be executed. `unknown`: this node has no record of it."""
+    `until_ms`, so it can never be executed. `unknown`: this node has no record of it, but another
+    node may have it, so do not sign the request again."""
     code: str | None = None
     """The error code if the transaction is a duplicate, failed, expired or was rejected.
     `/problems/CODE` explains each code."""

@@ -310,7 +310,7 @@ def _responses(route: Route, schemas: SchemaBuilder, example: Any) -> Schema:
     }
     if route.function is submit_transaction:
         responses["202"] = {
-            "description": "The transaction was accepted, but it is not final yet.",
+            "description": "The transaction was accepted, but its outcome is not known yet.",
             "headers": headers,
             "content": content,
         }

@@ -475,7 +475,7 @@ def advice_after_waiting(session: Session, transaction_id: str) -> str:
     document = look_up(session, transaction_id)
     if document["status"] != "unknown":
         if status["ready"]:
-            return "the node has it, so it will become final or expire; wait again"
+            return "the node has it, and it may still succeed; wait again"
         return (
             "it may still succeed, but this node cannot tell until it is ready; ask another node "
             "with --node URL, or ask the operator"
@@ -487,10 +487,11 @@ def advice_after_waiting(session: Session, transaction_id: str) -> str:
     if not status["ready"]:
         later = f"ask another node, because this one is not ready: {status['reason']}"
     return (
-        f"to get a definite answer, {safe_repeat}. If you can do neither, compare its expiry, "
-        "which is at most ten minutes after a node accepted it, with the time of this node's "
-        f"latest block, {time_text(status['time_ms'])}. If it expired before that block, it has "
-        f"had no effect on this chain and never will, so stop waiting. Otherwise {later}"
+        f"to get a definite answer, {safe_repeat}. If you can do neither, or the node rejects the "
+        "repeat, compare its expiry, which is at most ten minutes after a node accepted it, with "
+        f"the time of this node's latest block, {time_text(status['time_ms'])}. If it expired "
+        "before that block, it has had no effect on this chain and never will, so stop waiting. "
+        f"Otherwise {later}"
     )
 
 

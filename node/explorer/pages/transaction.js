@@ -107,11 +107,11 @@ export default function TransactionPage({ id }) {
 
 function UnknownTransaction() {
   return html`
-    <h1>This node has not seen this transaction</h1>
+    <h1>This node has no record of this transaction</h1>
     <${StatusLabel}>Unknown<//>
     <p class="lead">
-      The transaction may not have reached this node yet, or it may never have been submitted. It is
-      not in any block that this node has.
+      The transaction may never have been submitted, may not have reached this node yet, or may be
+      pending only at other nodes. It is not in any block that this node has.
     </p>
     <${HistoryStart} />`;
 }

@@ -98,10 +98,10 @@ async def submit_transaction(
 ) -> JsonResponse[Outcome]:
     """Submit a signed transaction.
 
-    The response has status 202 while the transaction is pending, and status 200 once its outcome is
-    known. A transaction that failed in a block or is a duplicate also gets status 200, so check the
-    body's `status`. Submitting the same transaction again is always safe, because it is executed
-    at most once.
+    The response has status 202 while the transaction is `pending` or `unknown`, and status 200 once
+    its outcome is known. A transaction that failed in a block or is a duplicate also gets status
+    200, so check the body's `status`. Submitting the same transaction again is always safe, because
+    it is executed at most once.
 
     Args:
         body: The signed transaction, either wrapped in JSON or as raw bytes.
@@ -120,7 +120,7 @@ async def submit_transaction(
         raise rejection_problem(outcome)
     if wait is not None and outcome.status == "pending":
         outcome = await wait_for_outcome(node, result.id, timeout_s)
-    status = 202 if outcome.status == "pending" else 200
+    status = 202 if outcome.status in ("pending", "unknown") else 200
     # The URL is relative, so that it is also correct behind a proxy that adds a path prefix.
     location = f"transactions/{result.id.hex()}"
     return JsonResponse(serializer_for(Outcome)(outcome), status, Location=location)

@@ -76,8 +76,9 @@ def test_advice_after_a_wait_ends(
     assert error["transaction_id"] == ID
 
 
-def test_pending_registration_is_not_called_a_failure(node: FakeNode) -> None:
-    node.documents["/dev/faucet"] = {"outcome": {"id": ID, "status": "pending"}}
+@pytest.mark.parametrize("status", ["pending", "unknown"])
+def test_undecided_registration_is_not_called_a_failure(node: FakeNode, status: str) -> None:
+    node.documents["/dev/faucet"] = {"outcome": {"id": ID, "status": status}}
     assert mbi_json("account new mary", ExitCode.UNKNOWN)["error"]["transaction_id"] == ID
 
 

@@ -16,11 +16,13 @@ from ledger.errors import WeakPublicKey
 from ledger.instruments.accounts import SetKeys
 from ledger.instruments.assets import Transfer
 from ledger.json_codec import load_json
+from ledger.transaction import DecodedTransaction
 from ledger.values import (
     Address,
     Amount,
     Digest,
     Height,
+    TimeMs,
     encode,
     format_address,
     parse_address,
@@ -84,6 +86,20 @@ def test_dropped_transaction_reports_the_reason(
     found = served.api.get(f"/v1/transactions/{'ab' * 32}")
     assert (found["status"], found["code"], found["detail"]) == dropped
     assert (found["height"], found["index"]) == (None, None)
+
+
+def test_wait_for_a_removed_transaction_reports_no_outcome(served: Served) -> None:
+    mempool = served.node.mempool
+    add = mempool.add
+
+    def add_and_forget(transaction: DecodedTransaction, organisation: str, now_ms: TimeMs) -> None:
+        add(transaction, organisation, now_ms)
+        mempool.forget(transaction.id)
+
+    signed = served.alice.transfer("issuer/MYR", served.bob, 1)
+    with patch.object(mempool, "add", add_and_forget):
+        response = served.post("/v1/transactions?wait=finalized", {"tx": signed.wire.hex()})
+    assert (response.status, response.document["status"]) == (202, "unknown")
 
 
 def test_simulation_changes_nothing(served: Served) -> None:
