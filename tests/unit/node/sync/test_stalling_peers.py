@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import cast
 
@@ -22,7 +22,7 @@ from node.sync.fetches import (
     ChainFetch,
     FetchContext,
 )
-from p2p.messages import ChainResponse, Request
+from p2p.messages import ChainResponse, GetChain, Request
 from tests.support.chain import Chain
 from tests.support.genesis import make_network
 from tests.unit.node.sync.test_sync import Harness
@@ -30,6 +30,7 @@ from tests.unit.test_limits import LARGEST_BLOCK_MS
 
 TICK_MS = 100
 HEAD = 60
+NEVER = 10**9
 SLACK_MS = 1_000
 """Time for the honest peer's pages, on top of the delay that the faulty peers may cause."""
 
@@ -40,7 +41,8 @@ class Peer:
 
     delay_ms: int = 0
     page_blocks: int = HEAD
-    has_certificates: bool = True
+    certified_every: int = 1
+    """The peer sends a certificate only with the blocks whose height is a multiple of this."""
     link_ms: int = 0
     """The time for which a page would occupy the node's link, if it had the link to itself."""
     first_answer_ms: int = 0
@@ -48,9 +50,9 @@ class Peer:
 
 
 HONEST = Peer()
-SILENT = Peer(delay_ms=10**9)
-DRIPPING = Peer(delay_ms=REQUEST_TIMEOUT_MS - TICK_MS, page_blocks=1, has_certificates=False)
-JUST_IN_TIME = Peer(delay_ms=SEGMENT_STAGGER_MS - TICK_MS, page_blocks=1, has_certificates=False)
+SILENT = Peer(delay_ms=NEVER)
+DRIPPING = Peer(delay_ms=REQUEST_TIMEOUT_MS - TICK_MS, page_blocks=1, certified_every=NEVER)
+JUST_IN_TIME = Peer(delay_ms=SEGMENT_STAGGER_MS - TICK_MS, page_blocks=1, certified_every=NEVER)
 SLOW_WITH_PROOFS = Peer(delay_ms=SEGMENT_STAGGER_MS - TICK_MS, page_blocks=1)
 
 
@@ -67,9 +69,8 @@ class Transfer:
 class CatchUp:
     """A chain fetch in virtual time. The first peers are the validators, and the rest observers."""
 
-    def __init__(self, peers: Sequence[Peer], validators: int = 4, certified_every: int = 1):
+    def __init__(self, peers: Sequence[Peer], validators: int = 4) -> None:
         source = Chain(make_network((validators + 1) // 2, validators // 2))
-        source.certified_every = certified_every
         self.harness = Harness(source)
         source.blocks(HEAD)
         ids = [PeerId(member.node_key) for member in source.members.members[1:]]
@@ -80,17 +81,22 @@ class CatchUp:
         self.fetch = ChainFetch(context, FetchChain(Height(1), None, (ids[0],)), now_ms=0)
         self.transfers: dict[PeerId, Transfer] = {}
         self.concurrency_max = 0
+        self.now_ms = 0
+
+    def time_until_ms(self, condition: Callable[[], bool]) -> int:
+        """Run until a condition holds, and return the time since the start of the fetch."""
+        while not condition():
+            assert self.now_ms < 3 * SEGMENT_TIMEOUT_MS, "the fetch has stalled"
+            while (request := self.fetch.next_request(self.now_ms)) is not None:
+                link_ms = self.peers[request.peer].link_ms
+                self.transfers[request.peer] = Transfer(request.message, self.now_ms, link_ms)
+            self.concurrency_max = max(self.concurrency_max, len(self.transfers))
+            self.now_ms += TICK_MS
+            self._deliver_responses(self.now_ms)
+        return self.now_ms
 
     def time_to_height_ms(self, height: int = HEAD) -> int:
-        for now_ms in range(0, 2 * SEGMENT_TIMEOUT_MS, TICK_MS):
-            self._deliver_responses(now_ms)
-            if self.harness.core.progress.height >= height:
-                return now_ms
-            while (request := self.fetch.next_request(now_ms)) is not None:
-                link_ms = self.peers[request.peer].link_ms
-                self.transfers[request.peer] = Transfer(request.message, now_ms, link_ms)
-            self.concurrency_max = max(self.concurrency_max, len(self.transfers))
-        raise AssertionError("the node did not catch up")
+        return self.time_until_ms(lambda: self.harness.core.progress.height >= height)
 
     def _deliver_responses(self, now_ms: int) -> None:
         share_ms = TICK_MS / max(1, len(self.transfers))
@@ -101,15 +107,19 @@ class CatchUp:
             if waited_ms >= REQUEST_TIMEOUT_MS or now_ms < peer.first_answer_ms:
                 page = None
             elif waited_ms >= peer.delay_ms and transfer.link_ms <= 0:
-                request = replace(transfer.message, count=peer.page_blocks)
-                page = cast("ChainResponse", self.harness.honest(request))
-                page = page if peer.has_certificates else replace(page, certificate=None)
+                page = self._page(peer, transfer.message)
             else:
                 continue
             del self.transfers[peer_id]
             if found := self.fetch.on_response(peer_id, page, now_ms):
                 blocks = [PoolBlock(digest, block, []) for digest, block in found]
                 self.fetch.accept(peer_id, blocks, now_ms)
+
+    def _page(self, peer: Peer, message: Request) -> ChainResponse:
+        request = replace(cast("GetChain", message), count=peer.page_blocks)
+        page = cast("ChainResponse", self.harness.honest(request))
+        last_height = request.first + len(page.blocks) - 1
+        return replace(page, certificate=None) if last_height % peer.certified_every else page
 
 
 @pytest.mark.parametrize("faulty", [SILENT, DRIPPING, JUST_IN_TIME, SLOW_WITH_PROOFS])
@@ -135,9 +145,17 @@ def test_a_peer_whose_request_failed_is_asked_again_while_another_one_stalls() -
 
 
 def test_a_short_segment_does_not_cancel_a_longer_one_that_is_on_its_way() -> None:
-    """The faulty peer proves one block just after the honest peer has been asked."""
-    catch_up = CatchUp([Peer(delay_ms=SEGMENT_STAGGER_MS + TICK_MS, page_blocks=1), Peer(500)])
-    assert catch_up.time_to_height_ms() <= SEGMENT_STAGGER_MS + SLACK_MS
+    """The faulty peer proves one block while the honest peer sends the first of several pages."""
+    faulty = Peer(delay_ms=SEGMENT_STAGGER_MS + TICK_MS, page_blocks=1)
+    catch_up = CatchUp([faulty, Peer(delay_ms=200, page_blocks=2, certified_every=8)])
+    assert catch_up.time_to_height_ms(8) == SEGMENT_STAGGER_MS + 4 * 200
+
+
+def test_silent_peers_do_not_prolong_the_fetch_of_a_node_that_has_caught_up() -> None:
+    catch_up = CatchUp([HONEST, SILENT, SILENT])
+    catch_up.time_until_ms(lambda: len(catch_up.transfers) == 2)
+    catch_up.harness.mark_executed(Height(HEAD + 1), is_boundary=False)
+    catch_up.time_until_ms(lambda: catch_up.fetch.is_done)
 
 
 def test_the_largest_blocks_are_not_downloaded_twice_at_2_mbit_per_second() -> None:
@@ -146,16 +164,17 @@ def test_the_largest_blocks_are_not_downloaded_twice_at_2_mbit_per_second() -> N
     assert catch_up.concurrency_max == 1
 
 
-def test_a_segment_of_eight_of_the_largest_blocks_arrives_from_nine_peers_on_that_link() -> None:
-    peers = [Peer(page_blocks=1, link_ms=LARGEST_BLOCK_MS)] * 9
-    assert CatchUp(peers, 10, certified_every=8).time_to_height_ms(8) < SEGMENT_TIMEOUT_MS
+def test_segments_of_eight_of_the_largest_blocks_arrive_from_nine_peers_on_that_link() -> None:
+    peer = Peer(page_blocks=1, certified_every=8, link_ms=LARGEST_BLOCK_MS)
+    catch_up = CatchUp([peer] * 9, validators=10)
+    first_ms = catch_up.time_to_height_ms(8)
+    assert first_ms < SEGMENT_TIMEOUT_MS
+    assert catch_up.time_to_height_ms(16) - first_ms < SEGMENT_TIMEOUT_MS
 
 
 def test_a_peer_that_drips_pages_until_the_deadline_is_logged_and_dropped(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     catch_up = CatchUp([DRIPPING])
-    with pytest.raises(AssertionError, match="did not catch up"):
-        catch_up.time_to_height_ms()
-    assert catch_up.fetch.is_done
+    catch_up.time_until_ms(lambda: catch_up.fetch.is_done)
     assert caplog.messages == ["segment_timed_out"]
