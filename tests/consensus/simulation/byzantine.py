@@ -1,17 +1,19 @@
 """Byzantine validators that run the real consensus engine, and the registry of all actors.
 
-:class:`Withholder`, :class:`Liar`, :class:`FalseServer` and :class:`Twins` tamper with the messages
-that a correct engine sends. The actors in :mod:`tests.consensus.simulation.puppets` are scripted
-instead. Slow or crashed validators need no actor, because faults on honest nodes cover those cases.
+:class:`Withholder`, :class:`Liar`, :class:`FalseServer`, :class:`Staller` and :class:`Twins` tamper
+with the messages that a correct engine sends. The actors in
+:mod:`tests.consensus.simulation.puppets` are scripted instead. Slow or crashed validators need no
+actor, because faults on honest nodes cover those cases.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from enum import Enum
 from functools import partial
 from random import Random
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 from msgspec import Struct
@@ -21,10 +23,13 @@ from consensus.messages import CertificateMessage, Proposal
 from ledger.block import Block
 from ledger.validators import Vote
 from ledger.values import encode
+from node.sync.fetches import REQUEST_TIMEOUT_MS
 from p2p.messages import (
+    CHAIN_BLOCKS_MAX,
     BlockResponse,
     ChainResponse,
     Message,
+    Response,
     TransactionBatch,
     Transactions,
 )
@@ -103,6 +108,73 @@ class FalseServer(EngineActor):
         return distort(message, self.random) if self.random.random() < 0.8 else None
 
 
+class Tactic(NamedTuple):
+    """The way in which a :class:`Staller` stalls. The defaults serve blocks honestly."""
+
+    delay_ms: int = 0
+    """Time by which each response is late."""
+    page_blocks: int = CHAIN_BLOCKS_MAX
+    """Maximum number of blocks in a page."""
+    uncertified_blocks: int = 0
+    """Number of blocks that a peer must receive before it gets a certificate."""
+    voting_ms: int = 0
+    """Time from the start of the attack until the validator stops voting."""
+
+
+class Staller(EngineActor):
+    """Sends only true data, but late, in small pages, or without the certificate that proves it.
+
+    It votes until it attacks, so that the chain can leave an honest validator behind.
+    """
+
+    def __init__(self, world: World, index: int) -> None:
+        super().__init__(world, index)
+        choice = self.random.choice
+        just_in_time_ms = REQUEST_TIMEOUT_MS - 1_000
+        self.tactic = Tactic(
+            delay_ms=choice((0, 1_000, 4_000, just_in_time_ms, 2 * REQUEST_TIMEOUT_MS)),
+            page_blocks=choice((1, 4, CHAIN_BLOCKS_MAX)),
+            uncertified_blocks=choice((0, 10, 10**9)),
+            voting_ms=self.random.randint(0, 4_000),
+        )
+        self.is_voting = True
+        self.on_packet = self._receive
+        self._uncertified: Counter[int] = Counter()
+        """Number of blocks sent to each peer since the last certificate."""
+
+    def attack(self) -> None:
+        """Stop voting after the tactic's delay."""
+        self.world.timeline.after(self.tactic.voting_ms, setattr, self, "is_voting", False)
+
+    def filter(self, target: int, message: Message) -> Message | None:
+        if isinstance(message, Proposal | Vote) and not self.is_voting:
+            return None
+        if not isinstance(message, Response):
+            return message
+        if isinstance(message, ChainResponse) and message.blocks:
+            self.world.count("stalled page")
+            message = self._cut_page(target, message)
+        send = self.world.net.send
+        self.world.timeline.after(self.tactic.delay_ms, send, self.node.index, target, message)
+        return None
+
+    def _receive(self, source: int, packet: bytes) -> None:
+        # With the others' votes, the engine would relay certificates that contain its own vote.
+        if self.is_voting or not isinstance(self.world.net.decode_packet(packet), Vote):
+            self.node.on_packet(source, packet)
+
+    def _cut_page(self, target: int, page: ChainResponse) -> ChainResponse:
+        blocks = page.blocks[: self.tactic.page_blocks]
+        self._uncertified[target] += len(blocks)
+        if self._uncertified[target] < self.tactic.uncertified_blocks:
+            return replace(page, blocks=blocks, certificate=None)
+        del self._uncertified[target]
+        assert self.node.process is not None
+        height = _decode_block(blocks[-1]).header.height
+        certificate = self.node.process.components.chain.certificate(height)
+        return replace(page, blocks=blocks, certificate=certificate)
+
+
 class Twins:
     """Two honest engines that share a key but have separate disks.
 
@@ -154,6 +226,7 @@ ACTORS: Final[dict[str, Callable[[World, int], Actor]]] = {
     "withholder": Withholder,
     "liar": Liar,
     "false server": FalseServer,
+    "staller": Staller,
     "forger": Forger,
     "flooder": Flooder,
 }

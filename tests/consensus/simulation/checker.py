@@ -22,9 +22,10 @@ that Byzantine keys sign. It shares no logic with the engine. A violation names 
     ACK  A transaction that was reported as final is in the chain of every node.
     H    No honest node halts.
     LIVE After healing, every core node finalizes a new transaction in bounded time.
+    STALL Validators that serve blocks slowly and stop voting delay finality only briefly.
 
-I10 is also checked by the ``Fetcher`` (fetches) and the ``Timeline`` (events). I11 and LIVE are
-checked in :mod:`tests.consensus.simulation.simulation`.
+I10 is also checked by the ``Fetcher`` (fetches) and the ``Timeline`` (events). I11, LIVE and
+STALL are checked in :mod:`tests.consensus.simulation.simulation`.
 """
 
 from __future__ import annotations

@@ -33,7 +33,7 @@ from ledger.values import ZERO_DIGEST, Digest, StrictDecoder, View
 from node.blocks import validation
 from node.blocks.validation import BlockValidator, payload_matches_header
 from node.sync import fetches
-from node.sync.fetches import BadResponse, Fetch, FetchedBlock
+from node.sync.fetches import BadResponse, ChainFetch, Fetch, FetchedBlock
 from p2p.messages import BLOCK_WIRE_BYTES_MAX, Response
 from storage.chain import ChainStore
 from tests.consensus.simulation import process
@@ -326,6 +326,12 @@ MUTANTS: Final = (
         applies_to=lambda options: has_actor("false server", options) and is_cheap(options),
     ),
     Mutant("timeouts penalized", (Fetch, "on_response", penalize_timeouts), "I9"),
+    Mutant(
+        "chain fetched from one peer at a time",
+        (ChainFetch, "stagger_ms", 10**9),
+        "STALL",
+        applies_to=lambda options: has_actor("staller", options) and is_cheap(options),
+    ),
     Mutant("no retransmission", (Engine, "_retry", do_nothing), "LIVE"),
     Mutant(
         "no relay",

@@ -46,6 +46,7 @@ BEHAVIOURS: Final = (
     *("withholder",) * 2,
     "false server",
     "flooder",
+    *("staller",) * 3,
 )
 """Names of the Byzantine actors in :mod:`tests.consensus.simulation.byzantine`, repeated to weight
 the draw. The forger is the most frequent because it has many rules to break."""

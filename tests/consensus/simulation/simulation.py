@@ -1,11 +1,13 @@
-"""Runs one simulation through its three phases.
+"""Runs one simulation through its phases.
 
 1. Safety: clients, Byzantine actors and faults are active for ``safety_ms``. Only the safety
    invariants are checked.
 2. Liveness: the faults end for the *core*, a set of nodes that includes an honest quorum. Other
    nodes stay faulty. Every core node must finalize a new transaction within :data:`LIVENESS_MS`.
    This phase is skipped if an entire chamber is Byzantine, because a chamber can halt the chain.
-3. Silence: if all nodes are honest and healthy, the idle network must stop sending messages.
+3. Stalling: if some validators are stallers, a core validator falls behind, and they stop voting
+   when it returns. The next transaction must be final after a short delay for each staller.
+4. Silence: if all nodes are honest and healthy, the idle network must stop sending messages.
 """
 
 from __future__ import annotations
@@ -16,7 +18,9 @@ from dataclasses import dataclass, field
 from typing import Final
 from unittest.mock import patch
 
+from consensus.catchup import FETCH_BY_HASH_MAX
 from consensus.ports import PeerId
+from tests.consensus.simulation.byzantine import Staller
 from tests.consensus.simulation.checker import Violation, check_light_client
 from tests.consensus.simulation.faults import Faults
 from tests.consensus.simulation.hardware import Timeline
@@ -27,6 +31,17 @@ from tests.consensus.simulation.world import World
 LIVENESS_MS: Final = 60_000
 """Time allowed for finality after healing. It covers catching up and two consecutive failed leaders
 at the longest view duration of 16 s. Half of the runs need less than 2 s."""
+
+RETURN_MS: Final = 2_000
+"""Time from the start of the stallers' attack until the validator that is behind returns."""
+
+RECOVERY_MS: Final = 12_000
+"""Time allowed for finality after that validator returns, if every peer serves it honestly. It
+covers catching up and the views of the leaders that have stopped voting."""
+
+STALL_MS: Final = 5_000
+"""Further time allowed for each staller. It is not derived from the fetch's own limits, so that a
+fetch that waits longer for a peer is detected."""
 
 QUIESCE_MS: Final = 20_000
 """Time allowed for an idle chain to publish its last state root and become silent."""
@@ -131,6 +146,8 @@ def run_phases(world: World, result: Result) -> None:
     healed_at_ms = world.timeline.now_ms
     _require_progress(world, workload, faults.core)
     result.healed_ms = world.timeline.now_ms - healed_at_ms
+    if "staller" in world.byzantine.values():
+        _leave_behind_and_stall(world, workload, faults.core)
     are_all_healthy = not world.byzantine and len(faults.core) == len(world.nodes)
     if world.options.rejoins and are_all_healthy:
         _require_rejoins(world)
@@ -164,6 +181,49 @@ def _require_progress(world: World, workload: Workload, core: tuple[int, ...]) -
         raise Violation(
             "LIVE", f"core nodes {list(lagging_nodes())} lack the new transaction: {states}"
         )
+
+
+def _leave_behind_and_stall(world: World, workload: Workload, core: tuple[int, ...]) -> None:
+    """Stop a core validator until it needs chain segments, and then let the stallers attack."""
+    members = world.checker.sets[max(world.checker.sets)]
+    validators = [world.peer_indexes[PeerId(member.node_key)] for member in members]
+    behind, other = world.random.sample([index for index in validators if index in core], 2)
+    world.crash(world.nodes[behind], "to fall behind")
+    for _ in range(world.random.randint(FETCH_BY_HASH_MAX, 3 * FETCH_BY_HASH_MAX)):
+        if not _finalize_transaction(world, workload, other, RECOVERY_MS):
+            break  # The quorum may need this validator even while the stallers vote.
+    require_progress_despite_stallers(world, workload, behind, other)
+    _require_progress(world, workload, core)
+
+
+def require_progress_despite_stallers(
+    world: World, workload: Workload, behind: int, other: int
+) -> None:
+    """STALL: a transaction is soon final, although the stallers have stopped voting.
+
+    Args:
+        world: A network whose honest validators are a connected quorum once ``behind`` is up.
+        workload: The clients.
+        behind: The index of a validator that is down. It returns during the attack.
+        other: The index of a running honest node, which receives the transaction.
+    """
+    stallers = [actor for actor in world.actors.values() if isinstance(actor, Staller)]
+    for staller in stallers:
+        staller.attack()
+    world.timeline.wait(RETURN_MS)
+    world.boot(world.nodes[behind])
+    world.timeline.wait(LIVENESS_MS, lambda: not any(each.is_voting for each in stallers))
+    limit_ms = RECOVERY_MS + STALL_MS * len(stallers)
+    if not _finalize_transaction(world, workload, other, limit_ms):
+        tactics = [staller.tactic for staller in stallers]
+        states = "; ".join(_describe_node(world, index) for index in (behind, other))
+        raise Violation("STALL", f"no new transaction final in {limit_ms} ms: {states}; {tactics}")
+
+
+def _finalize_transaction(world: World, workload: Workload, index: int, limit_ms: int) -> bool:
+    """Submit a transaction to a node, and return whether any node finalizes it in time."""
+    transaction_id = workload.submit(index)
+    return world.timeline.wait(limit_ms, lambda: transaction_id in world.checker.acknowledged)
 
 
 def _require_rejoins(world: World) -> None:

@@ -1,0 +1,82 @@
+"""Scenarios in which stallers attack a longer or larger network than random seeds produce."""
+
+from __future__ import annotations
+
+import dataclasses
+from unittest.mock import patch
+
+import pytest
+from msgspec.structs import replace
+
+from consensus.blocks import UNREQUESTED_HEIGHTS_MAX
+from consensus.catchup import FETCH_BY_HASH_MAX
+from ledger.instruments.governance import SetParameters
+from node.sync.fetches import REQUEST_TIMEOUT_MS
+from p2p.messages import CHAIN_BLOCKS_MAX
+from tests.consensus.simulation import process
+from tests.consensus.simulation.byzantine import Staller, Tactic
+from tests.consensus.simulation.options import Options
+from tests.consensus.simulation.simulation import require_progress_despite_stallers
+from tests.consensus.simulation.test_scenarios import GOVERNANCE_MS, HOUR_MS, Scenario
+from tests.consensus.simulation.universe import Universe
+
+DRIP = Tactic(delay_ms=REQUEST_TIMEOUT_MS - 1_000, page_blocks=1, uncertified_blocks=10**9)
+"""Sends one block at a time, each just before the timeout, and never a certificate."""
+
+
+class Attack(Scenario):
+    """A network with as many stallers as it tolerates, and one honest validator that is down.
+
+    The stallers come first in the validator order, so they are the first to be asked for blocks.
+    """
+
+    def __init__(self, size: int, tactic: Tactic, *, real_signatures: bool = False) -> None:
+        options = Options(
+            government=size, commercial=0, idle_ms=50, real_signatures=real_signatures
+        )
+        self.names = [member.name for member in Universe(options).validators]
+        stallers = tuple((name, "staller") for name in self.names[: (size - 1) // 3])
+        super().__init__(dataclasses.replace(options, byzantine=stallers))
+        for actor in self.world.actors.values():
+            assert isinstance(actor, Staller)
+            actor.tactic = tactic
+        *_, self.other, self.behind = self.world.nodes
+        self.world.crash(self.world.nodes[self.behind], "to fall behind")
+
+    def grow_chain(self, blocks: int) -> None:
+        chain = self.world.checker.chain
+        length = len(chain) + blocks
+        assert self.wait(HOUR_MS, lambda: len(chain) >= length)
+
+    def require_progress(self) -> None:
+        require_progress_despite_stallers(self.world, self.clients, self.behind, self.other)
+        assert self.world.faults["stalled page"] >= len(self.world.actors)
+
+
+@pytest.mark.slow
+def test_certificate_withheld_for_more_blocks_than_the_engine_accepts() -> None:
+    """The staller responds at once, so its segment is never overdue."""
+    attack = Attack(4, Tactic(uncertified_blocks=UNREQUESTED_HEIGHTS_MAX + 1))
+    attack.grow_chain(UNREQUESTED_HEIGHTS_MAX + 2 * CHAIN_BLOCKS_MAX)
+    with patch.object(process, "PAGE_BLOCKS", CHAIN_BLOCKS_MAX):
+        attack.require_progress()
+
+
+def test_three_stallers_of_ten_do_not_keep_a_validator_from_the_honest_peers() -> None:
+    attack = Attack(10, DRIP)
+    attack.grow_chain(2 * FETCH_BY_HASH_MAX)
+    attack.require_progress()
+
+
+def test_staller_does_not_delay_a_validator_again_in_each_epoch_that_it_missed() -> None:
+    attack = Attack(4, DRIP, real_signatures=True)
+    world = attack.world
+    for epoch in range(1, 7):
+        parameters = attack.process(attack.other).components.state.parameters
+        change = SetParameters(replace(parameters, block_transactions_max=epoch))
+        until_ms = world.wall_ms() + GOVERNANCE_MS
+        wire = world.universe.change(world.random, epoch, until_ms, change, attack.names)
+        attack.clients.submit_wire(attack.other, wire)
+        attack.wait_epoch(epoch, 30_000, [attack.other])
+        attack.grow_chain(FETCH_BY_HASH_MAX + 1)
+    attack.require_progress()
