@@ -2,9 +2,10 @@
 
     python check_proof.py payment.proof genesis.json CHAIN_ID [EPOCH:HASH]...
 
-The exit code is 0 only if the file proves that a transaction succeeded or that a record exists.
-An attestation, a licence, a title or a settlement must also not have ended (`record_status`). A
-transaction that succeeded need not be a payment: without operations, it only gave up its key.
+The exit code is 0 only if the file proves that a transaction succeeded or that a record existed.
+An attestation, a licence, a title or a settlement must also have been in force at the proof's
+block, and its deadline must not have passed since (`record_status`). A transaction that succeeded
+need not be a payment: without operations, it only gave up its key.
 
 A proof file shows either the outcome of a transaction, or the value of a state key at one block
 height. The checker is a light client: it needs no copy of the chain. It works in three steps:
@@ -507,24 +508,31 @@ def record_status(key: bytes, value: bytes, time_ms: int) -> tuple[str, str] | t
     Args:
         key: The proven state key.
         value: Its proven value.
-        time_ms: The time of the proof's block. The local time is used if it is later, because the
-            record may have expired since the proof was made.
+        time_ms: The time of the proof's block.
 
     Returns:
-        The kind of record and its status, which is ``valid`` or says how it ended. Both are None
-        for any other kind of record, and for a delivered settlement.
+        The kind of record and its status at that block, which is ``valid`` or says how it had
+        ended. It is ``outdated`` instead of ``valid`` if the deadline has since passed by the local
+        clock. Such a record need not have expired: it may have been renewed or delivered in time.
+        Both are None for any other kind of record, and for a delivered settlement.
     """
-    now_ms = max(time_ms, time.time_ns() // 1_000_000)
+
+    def by_deadline(until_ms: int | None, status_if_over: str) -> str:
+        if until_ms is None:
+            return "valid"
+        if until_ms < time_ms:
+            return status_if_over
+        return "outdated" if until_ms < time.time_ns() // 1_000_000 else "valid"
+
     if key.startswith(ATTESTATION_KEY_PREFIX):
         _attested_ms, until_ms, revoked_ms = msgpack.unpackb(value)
         if revoked_ms is not None:
             return "attestation", "revoked"
-        has_expired = until_ms is not None and until_ms < now_ms
-        return "attestation", "expired" if has_expired else "valid"
+        return "attestation", by_deadline(until_ms, "expired")
     if key.startswith(LICENCE_KEY_PREFIX):
         # A revocation only moves the expiry, so the record does not tell the two apart.
         _holder, _class, _regulator, _scope, until_ms, _sandbox = msgpack.unpackb(value)
-        return "licence", "ended" if until_ms < now_ms else "valid"
+        return "licence", by_deadline(until_ms, "ended")
     is_title = key.startswith(ASSET_KEY_PREFIX) and b":" in key
     if is_title:
         _id, _name, _class, _decimals, _issuer, _policy, shares, *_ = msgpack.unpackb(value)
@@ -535,8 +543,25 @@ def record_status(key: bytes, value: bytes, time_ms: int) -> tuple[str, str] | t
         if outcome == SETTLEMENT_CANCELLED:
             return kind, "cancelled"
         if outcome == SETTLEMENT_OPEN:
-            return kind, "expired" if until_ms < now_ms else "valid"
+            return kind, by_deadline(until_ms, "expired")
     return None, None
+
+
+def state_verdict(facts: Any, kind: str | None, status: str | None) -> str:
+    """Say what a state proof shows, given its facts and the result of :func:`record_status`."""
+    block_time = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(facts["time_ms"] // 1000))
+    as_of = f"as of block {facts['height']} ({block_time})"
+    if not facts["present"]:
+        return f"PROVEN: {as_of}, there was NO record with this key"
+    if status is None:
+        return f"PROVEN: {as_of}, the record had this value"
+    if status == "outdated":
+        return (
+            f"OUTDATED: {as_of}, the {kind} was valid, but the deadline that it had then has "
+            "passed by the local clock. This proof cannot show the present status, so ask for a "
+            "newer one"
+        )
+    return f"PROVEN: {as_of}, the {kind} was {status.upper()}"
 
 
 def _judge_transaction(facts: Any) -> None:
@@ -552,6 +577,17 @@ def _judge_transaction(facts: Any) -> None:
     if facts["code"] == "idempotency_duplicate":
         sys.exit(f"proven: the transaction repeats an earlier request, without effect; {limit}")
     sys.exit(f"proven: the transaction failed; {limit}")
+
+
+def _judge_state(facts: Any) -> None:
+    """Exit with code 1 if the record was absent or had ended, or if the proof is outdated."""
+    kind = status = None
+    if facts["present"]:
+        kind, status = record_status(facts["key"], facts["value"], facts["time_ms"])
+    verdict = state_verdict(facts, kind, status)
+    if not facts["present"] or status not in (None, "valid"):
+        sys.exit(verdict)
+    print(verdict, file=sys.stderr)
 
 
 def main(proof_file: str, genesis_file: str, chain_id: str, *checkpoints: str) -> None:
@@ -582,12 +618,8 @@ def main(proof_file: str, genesis_file: str, chain_id: str, *checkpoints: str) -
     print(json.dumps(facts, default=bytes.hex, indent=1))
     if "code" in facts:
         _judge_transaction(facts)
-    elif not facts["present"]:
-        sys.exit("proven: the record does not exist")
     else:
-        kind, status = record_status(facts["key"], facts["value"], facts["time_ms"])
-        if status not in (None, "valid"):
-            sys.exit(f"proven: the {kind} is {status}")
+        _judge_state(facts)
 
 
 if __name__ == "__main__":

@@ -35,7 +35,7 @@ from ledger.values import (
     format_address,
     time_text,
 )
-from mbi.check_proof import ProofRejected, check_proof, record_status
+from mbi.check_proof import ProofRejected, check_proof, record_status, state_verdict
 from mbi.cli.common.attribution import attribution_note, label_sender
 from mbi.cli.common.base import (
     ASSET_DECIMALS_OPTION,
@@ -224,10 +224,14 @@ def check(session: Session, file: Path, genesis: Path, checkpoints: tuple[str, .
 
     Prints the facts that the file proves. If the proof is invalid, names the verification step that
     failed and exits with code 5. If a valid proof shows that the transaction failed or was a
-    duplicate, or that the record does not exist or is no longer in force, the exit code is 1. This
-    covers a revoked or expired attestation, an ended licence, a removed title, and a cancelled or
-    expired settlement or court order. A transaction that only gave up an idempotency key exits with
-    code 0, but has paid nothing.
+    duplicate, or that the record was absent or no longer in force, the exit code is 1. This covers
+    a revoked or expired attestation, an ended licence, a removed title, and a cancelled or expired
+    settlement or court order. A transaction that only gave up an idempotency key exits with code 0,
+    but has paid nothing.
+
+    A proof shows a record as of one block, and nothing that happened afterwards. If the record was
+    in force then, but its deadline has since passed by the local clock, the status is "outdated"
+    and the exit code is 1. Ask for a newer proof.
 
     A proof does not contain the decimals of the assets that it mentions. They come from the genesis
     file, or from --asset-decimals for an asset that was created later.
@@ -251,8 +255,11 @@ def check(session: Session, file: Path, genesis: Path, checkpoints: tuple[str, .
     # Only a transaction proof has a "code", and only a state proof has "present".
     has_failed = facts.get("code", "ok") != "ok"
     is_absent = facts.get("present") is False
-    has_ended = status not in (None, "valid")
-    if facts.get("code") == IdempotencyDuplicate.code:
+    is_accepted = not has_failed and not is_absent and status in (None, "valid")
+    if "present" in facts:
+        verdict = state_verdict(facts, kind, status)
+        session.output.text(verdict, "bold green" if is_accepted else "bold yellow")
+    elif facts["code"] == IdempotencyDuplicate.code:
         verdict = "PROVEN: the transaction is a DUPLICATE of an earlier one, and had no effect"
         if not facts["transaction"]["operations"]:
             verdict += "; its idempotency key was given up earlier"
@@ -260,10 +267,6 @@ def check(session: Session, file: Path, genesis: Path, checkpoints: tuple[str, .
     elif has_failed:
         verdict = f"PROVEN: the transaction FAILED with {facts['code']} and had no effect"
         session.output.text(verdict, "bold yellow")
-    elif is_absent:
-        session.output.text("PROVEN: there is NO record with this key", "bold yellow")
-    elif has_ended:
-        session.output.text(f"PROVEN: the {kind} is {facts['status'].upper()}", "bold yellow")
     elif facts.get("is_given_up"):
         verdict = "PROVEN: the idempotency key was given up, and this transaction paid NOTHING"
         session.output.text(verdict, "bold yellow")
@@ -278,12 +281,12 @@ def check(session: Session, file: Path, genesis: Path, checkpoints: tuple[str, .
         contents["transaction"] = label_sender(contents["transaction"], proven)
     elif (hold := (facts["record"] or {}).get("hold")) and not hold["is_joint"]:
         named = facts["record"]["agencies"][1]
-        summary["note"] = f"{named} is only named to confirm this order, and has not signed it"
+        summary["note"] = f"{named} is only named to confirm this order, and had not signed it"
     summary["time"] = time_text(summary.pop("time_ms"))
     session.output.fields(summary)
     for name, values in contents.items():
         session.output.fields(values, name.capitalize())
-    if has_failed or is_absent or has_ended:
+    if not is_accepted:
         raise click.exceptions.Exit(ExitCode.FAILED)
 
 

@@ -237,7 +237,7 @@ function TitleProof({ id }) {
   return html`<${ProofSection}
     href="v1/state/${stateKey}/proof"
     name=${titleReference(id)}
-    claim="the complete list of charges and caveats on this title"
+    claim="the complete list of charges and caveats that this title had when the file was made"
   />`;
 }
 

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Iterator
+from contextlib import nullcontext
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +15,7 @@ from msgspec.structs import replace
 
 from ledger.genesis import genesis_json
 from ledger.instruments.assets import Burn
+from ledger.instruments.attestations import Attestation
 from ledger.instruments.organisations import Licence, RevokeLicence
 from ledger.instruments.settlements import Settlement, settlement_id
 from ledger.operation import Operation
@@ -27,14 +31,17 @@ from tests.support.chain import Chain
 from tests.support.genesis import MYR, THB, address, make_economy
 from tests.support.node import in_a_thread, make_observer
 from tests.support.operations import (
+    DOCUMENT,
     LOT,
     affirm,
+    attest,
     cancel,
     grant,
     hold,
     leg,
     pay,
     propose_settlement,
+    revoke,
     title,
 )
 from tests.unit.mbi.commands import mbi, mbi_json
@@ -176,30 +183,98 @@ def test_a_memo_cannot_pass_for_the_words_of_the_command(chain: Chain) -> None:
         assert r'"x\" \u0020Held under a court order, then seized"' in mbi(command).out
 
 
-def test_both_checkers_fail_for_a_record_that_has_ended(chain: Chain) -> None:
-    def check(key: bytes, ending: tuple[str, Operation], verdict: str) -> None:
-        fetch_proof(f"--key {key.hex()}")
-        assert mbi_json(CHECK)["status"] == "valid"
+def expect_status(chain: Chain, kind: str, status: str) -> None:
+    """Assert that both checkers give the downloaded proof this status, as of its own block."""
+    code = 0 if status == "valid" else 1
+    facts = mbi_json(CHECK, code)
+    assert facts["status"] == status
+    block_time = datetime.fromtimestamp(facts["time_ms"] // 1000, UTC)
+    as_of = f"as of block {facts['height']} ({block_time:%Y-%m-%d %H:%M:%S} UTC)"
+    verdict = f"PROVEN: {as_of}, the {kind} was {status.upper()}"
+    if status == "outdated":
+        verdict = f"OUTDATED: {as_of}, the {kind} was valid, but"
+    assert words(CHECK, code).startswith(verdict)
+    with pytest.raises(SystemExit, match=re.escape(verdict)) if code else nullcontext():
         check_standalone(chain)
-        chain.expect_ok(*ending)
-        fetch_proof(f"--key {key.hex()}")
-        assert words(CHECK, 1).lower().startswith(f"proven: {verdict}")
-        with pytest.raises(SystemExit, match=verdict):
-            check_standalone(chain)
 
-    chain.expect_ok("regulator", grant("bank", AssetClass.SECURITY, chain.until()))
-    revocation = RevokeLicence(None, "bank", AssetClass.SECURITY)
-    check(
-        Licence.key("bank", AssetClass.SECURITY), ("regulator", revocation), "the licence is ended"
-    )
 
-    order = hold("alice", 10, chain.until())
+def start_record(chain: Chain, kind: str) -> tuple[bytes, dict[str, tuple[str, Operation]]]:
+    """Create a record that ends in a day. Return its key, and the ways in which it can change."""
+    until_ms, later_ms = chain.until(), chain.until(9)
+    if kind == "attestation":
+        chain.expect_ok("bank", attest("bank", until_ms))
+        return Attestation.key(DOCUMENT, "bank"), {"end": ("bank", revoke("bank"))}
+    if kind == "licence":
+        chain.expect_ok("regulator", grant("bank", AssetClass.SECURITY, until_ms))
+        return Licence.key("bank", AssetClass.SECURITY), {
+            "renew": ("regulator", grant("bank", AssetClass.SECURITY, later_ms)),
+            "end": ("regulator", RevokeLicence(None, "bank", AssetClass.SECURITY)),
+        }
+    if kind == "settlement":
+        deal = chain.propose("bob", propose_settlement(until_ms, leg("alice", "bob", MYR, 9)))
+        return Settlement.key(deal), {
+            "deliver": ("alice", affirm(deal)),
+            "end": ("bob", cancel(deal)),
+        }
+    order = hold("alice", 10, until_ms)
     chain.expect_ok("police", order)
     order_id = settlement_id(address("police"), order)
-    check(Settlement.key(order_id), ("police", cancel(order_id)), "the court order is cancelled")
+    return Settlement.key(order_id), {
+        "deliver": ("court", affirm(order_id)),
+        "end": ("police", cancel(order_id)),
+    }
 
+
+@pytest.mark.parametrize(
+    ("kind", "change", "new_status"),
+    [
+        ("attestation", "end", "revoked"),
+        ("attestation", None, "expired"),
+        ("licence", "renew", "valid"),
+        ("licence", "end", "ended"),
+        ("licence", None, "ended"),
+        ("settlement", "deliver", None),
+        ("settlement", "end", "cancelled"),
+        ("settlement", None, "expired"),
+        ("court order", "deliver", None),
+        ("court order", "end", "cancelled"),
+        ("court order", None, "expired"),
+    ],
+)
+def test_only_a_new_proof_shows_the_status_after_a_deadline(
+    chain: Chain,
+    monkeypatch: pytest.MonkeyPatch,
+    kind: str,
+    change: str | None,
+    new_status: str | None,
+) -> None:
+    key, changes = start_record(chain, kind)
+    fetch_proof(f"--key {key.hex()}")
+    expect_status(chain, kind, "valid")
+
+    if change:
+        sender, operation = changes[change]
+        chain.expect_ok(sender, operation)
+    # This moves the clock and all further blocks two days ahead.
+    monkeypatch.setattr("tests.support.chain.GENESIS_TIME_MS", chain.until(2))
+    expect_status(chain, kind, "outdated")
+
+    chain.blocks(2)  # The second block certifies the state after the first.
+    fetch_proof(f"--key {key.hex()}")
+    if new_status is None:
+        assert mbi_json(CHECK)["record"]["outcome"] == "delivered"
+        check_standalone(chain)
+    else:
+        expect_status(chain, kind, new_status)
+
+
+def test_a_title_has_no_deadline_so_its_old_proof_keeps_its_verdict(chain: Chain) -> None:
     chain.expect_ok("land", title(land=1))
-    check(Asset.key(LOT), ("land", Burn(None, LOT, Amount(1))), "the title is removed")
+    fetch_proof(f"--key {Asset.key(LOT).hex()}")
+    chain.expect_ok("land", Burn(None, LOT, Amount(1)))
+    expect_status(chain, "title", "valid")
+    fetch_proof(f"--key {Asset.key(LOT).hex()}")
+    expect_status(chain, "title", "removed")
 
 
 def test_licence_show_fails_unless_a_licence_is_valid(node: FakeNode) -> None:
