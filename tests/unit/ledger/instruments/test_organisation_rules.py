@@ -64,6 +64,18 @@ def test_a_new_organisation_has_an_admin_account_the_lowest_weight_and_no_powers
     assert chain.state.account(admin) == expected
 
 
+def test_revoking_its_licence_stops_a_member_from_taking_a_new_admins_address(chain: Chain) -> None:
+    def race(number: int) -> list[str]:
+        theft = chain.transaction("bank", replace(register("newbank"), number=number))
+        admission = chain.transaction("central", replace(NEW_BANK, number=number))
+        return [receipt.code for receipt in chain.execute(theft, admission).receipts]
+
+    assert race(0) == race(1) == ["ok", "account_exists"]
+    chain.expect_ok("central", RevokeLicence(None, "bank", AssetClass.MEMBERSHIP))
+    assert race(1) == ["licence_missing", "account_exists"]
+    assert race(2) == ["licence_missing", "ok"]
+
+
 def test_registering_an_organisation_needs_the_membership_power(chain: Chain) -> None:
     chain.expect_failure("power_missing", "police", NEW_BANK)
 
