@@ -151,6 +151,11 @@ def save(path: Path, own: Payment, other: Payment, secret: bytes | None = None) 
         json.dump(deal, file)
         file.flush()
         os.fsync(file.fileno())
+    directory = os.open(path.parent, os.O_RDONLY)
+    try:
+        os.fsync(directory)  # Otherwise a power cut could lose the file's name, and so the secret.
+    finally:
+        os.close(directory)
 
 
 def load(path: Path, home: mbi.Client, abroad: mbi.Client) -> tuple[Payment, Payment, bytes | None]:

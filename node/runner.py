@@ -34,6 +34,7 @@ from node.core.peers import PeerManager
 from node.core.shared import Spawn
 from node.core.threads import Writer
 from node.home.directory import OpenHome
+from node.home.files import replace_file
 from node.sync.fetcher import Fetcher
 from p2p.messages import (
     Priority,
@@ -272,7 +273,7 @@ class ConsensusRunner:
         """
         self.halt_reason = effect.reason
         path = self._home.path / f"halt-{now_ms()}.json"
-        path.write_text(json.dumps(asdict(effect), default=_to_json, indent=2))
+        replace_file(path, json.dumps(asdict(effect), default=_to_json, indent=2).encode())
         self._home.record_halt(effect.reason, evidence=path)
         log.error("halted", extra={"reason": effect.reason, "evidence": str(path)})
         self._network.leave("halted", f"the node has halted: {effect.reason}")

@@ -1,15 +1,27 @@
-"""Writes files atomically, so that a full disk or an interruption never leaves a partial file."""
+"""Writes files atomically, so that a full disk or an interruption never leaves a partial file.
+
+A file's name is stored in its directory, so the directory is synced too. Otherwise a power cut
+could lose a file that was reported as written. If only that last step fails, the error is raised
+although the new file is in place.
+"""
 
 from __future__ import annotations
 
+import errno
 import os
 import secrets
 import shutil
 from pathlib import Path
 from typing import Final
 
+from storage.files import sync_path
+
 DEFAULT_FILE_MODE: Final = 0o666
 """The usual mode of a new file. The user's umask removes permissions from it."""
+
+SYNC_REFUSALS: Final = (errno.EINVAL, errno.ENOTSUP, errno.EBADF, errno.EACCES, errno.EPERM)
+"""The errors which mean that a directory cannot be synced at all, and not that the disk failed.
+Some network file systems do not support it, and a directory may be writable but not readable."""
 
 
 def create_file(path: Path, content: bytes, mode: int = DEFAULT_FILE_MODE) -> None:
@@ -28,7 +40,7 @@ def create_file(path: Path, content: bytes, mode: int = DEFAULT_FILE_MODE) -> No
 
 
 def replace_file(path: Path, content: bytes, mode: int | None = None) -> None:
-    """Create or replace a file. After a failure, the previous content is still there.
+    """Create or replace a file. If the content cannot be written, the old file is unchanged.
 
     Args:
         path: The file to write. A symbolic link is followed.
@@ -42,6 +54,23 @@ def replace_file(path: Path, content: bytes, mode: int | None = None) -> None:
         path.write_bytes(content)  # A device or a pipe, such as /dev/stdout, cannot be replaced.
         return
     _write(path.resolve() if path.is_symlink() else path, content, mode, may_replace=True)
+
+
+def create_directory(path: Path, mode: int = 0o777) -> None:
+    """Create a directory with this mode unless it exists. Missing parents get the usual mode."""
+    missing = [directory for directory in (path, *path.parents) if not directory.exists()]
+    path.mkdir(mode=mode, parents=True, exist_ok=True)
+    for directory in missing:
+        sync_directory(directory.parent)
+
+
+def sync_directory(path: Path) -> None:
+    """Wait until the names in a directory are on disk, unless its file system refuses that."""
+    try:
+        sync_path(path)
+    except OSError as error:
+        if error.errno not in SYNC_REFUSALS:
+            raise
 
 
 def _write(path: Path, content: bytes, mode: int | None, *, may_replace: bool) -> None:
@@ -65,6 +94,7 @@ def _write(path: Path, content: bytes, mode: int | None, *, may_replace: bool) -
             temporary.replace(path)
         finally:
             temporary.unlink(missing_ok=True)
+        sync_directory(path.parent)
     except OSError as error:
         # Name the file that the caller asked for, not the temporary file.
         raise OSError(error.errno, error.strerror, os.fspath(path)) from error

@@ -22,6 +22,7 @@ from ledger.values import format_address
 from mbi.errors import UsageError
 from mbi.sdk.keys import expand_home
 from node.errors import KeyFileError
+from node.home.files import create_directory
 from node.home.keyfiles import (
     is_encrypted,
     is_hardware_key,
@@ -148,7 +149,7 @@ class KeyStore:
         """
         path = self.path(name)
         passphrase = self._read_passphrase(name, is_new=True) if is_encrypted else None
-        path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+        create_directory(path.parent, mode=0o700)
         write_key(path, seed, passphrase)
         return path
 

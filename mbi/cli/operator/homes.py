@@ -22,7 +22,7 @@ from mbi.cli.common.confirm import Preview, change_text, fingerprint
 from mbi.errors import UsageError
 from node.home.config import PEERS_MAX, NodeConfig, load_config
 from node.home.directory import VALIDATOR_KEY, read_genesis, read_node_key, read_validator_keys
-from node.home.files import replace_file
+from node.home.files import create_directory, replace_file, sync_directory
 from node.home.members import (
     MEMBERS,
     Member,
@@ -33,7 +33,6 @@ from node.home.members import (
     validate_distinct,
 )
 from p2p.addresses import join_host_port
-from storage.files import sync_path
 
 LOOPBACK_BY_WILDCARD: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 """The loopback address at which the node can be reached, for each wildcard listen address."""
@@ -105,7 +104,6 @@ def install_genesis(
     if is_new:
         # After a power cut, the file must be absent or complete, and be there if the database is.
         replace_file(target, content)
-        sync_path(home)
     elif file is not None and chain_id(read_genesis(home)).hex() != genesis_id:
         raise UsageError(f"{target} belongs to another chain than {file}; use a new home directory")
     try:
@@ -217,10 +215,11 @@ class MemberUpdate:
         for organisation in self.changed():
             path = self._paths.get(organisation, self._directory / f"{organisation}.toml")
             if organisation in self.after:
-                self._directory.mkdir(exist_ok=True)
+                create_directory(self._directory)
                 replace_file(path, self.after[organisation].encode())
             else:
                 path.unlink()
+                sync_directory(path.parent)  # A power cut must not undo the removal.
 
 
 def _describe_nodes(nodes: Iterable[MemberNode]) -> dict[str, dict[str, str]]:

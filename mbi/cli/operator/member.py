@@ -56,7 +56,7 @@ from node.home.directory import (
     read_node_key,
     read_validator_passphrase,
 )
-from node.home.files import create_file, replace_file
+from node.home.files import create_directory, create_file, replace_file, sync_directory
 from node.home.keyfiles import (
     create_private_file,
     is_hardware_key,
@@ -253,7 +253,7 @@ def new(session: Session, /, organisation_id: str, **options: Any) -> None:
     member_data = node.added_to(Member(organisation))
     if not has_admin_key:
         session.keys.add(admin_name, admin_seed, is_encrypted=not options["unencrypted"])
-    node.create_home(publish=lambda: create_file(file, member_data.encode()))
+    node.create_home(file, publish=lambda: create_file(file, member_data.encode()))
     _print_member(session, file, member_data)
     session.output.note(f"back up {admin_path} and {node_options.home / 'keys'}")
     session.output.note(f"send {file} to the other members")
@@ -273,7 +273,7 @@ def add(session: Session, /, file: Path, name: str, **options: Any) -> None:
     """
     node = _NewNode(name, NodeOptions(**options))
     member_data = node.added_to(read_member(file))
-    node.create_home(publish=lambda: replace_file(file, member_data.encode()))
+    node.create_home(file, publish=lambda: replace_file(file, member_data.encode()))
     _print_member(session, file, member_data)
     session.output.note(f"the operators of the new node's peers must run: {_peers_command(file)}")
 
@@ -440,14 +440,14 @@ class _NewNode:
         # Parsing the result applies the same validation as reading it from a file.
         return parse_member(msgspec.to_builtins(after), source="the new member file")
 
-    def create_home(self, publish: Callable[[], None]) -> None:
+    def create_home(self, member_file: Path, publish: Callable[[], None]) -> None:
         """Write the keys and the configuration, and then call ``publish`` to write the member file.
 
-        If a step fails, the new files are removed, so that the command can be repeated.
+        If that file is not written, the new files are removed, so that the command can be repeated.
         """
         home = self._options.home
-        home.mkdir(mode=0o700, parents=True, exist_ok=True)
-        (home / "keys").mkdir(mode=0o700, exist_ok=True)
+        create_directory(home, mode=0o700)
+        create_directory(home / "keys", mode=0o700)
         created: list[str] = []
         try:
             write_key(home / NODE_KEY, self._node_seed, passphrase=None)
@@ -459,11 +459,13 @@ class _NewNode:
             created.append("config.toml")
             publish()
         except Exception:
-            # After an error, the member file has not been written, so the keys can be deleted.
-            # KeyboardInterrupt is deliberately not caught: it can arrive just after `publish`, and
-            # a key that is in the member file must never be deleted.
-            for file_name in created:
-                (home / file_name).unlink()
+            # A key that is in the member file must never be deleted, and `publish` can fail after
+            # it has written that file, when it syncs the directory.
+            node_key = SigningKey(self._node_seed).public_key.hex().encode()
+            is_published = member_file.is_file() and node_key in member_file.read_bytes()
+            if not is_published:
+                for file_name in created:
+                    (home / file_name).unlink()
             raise
 
 
@@ -548,6 +550,7 @@ def _promote_next_key(session: Session, home: Path) -> None:
         retired = current.with_name(f"validator-retired-{secrets.token_hex(4)}.pem")
         replace_private_file(retired, current.read_bytes())
     (home / NEXT_VALIDATOR_KEY).replace(current)
+    sync_directory(current.parent)
     document = {"key": str(current), "retired": None if retired is None else str(retired)}
     session.output.result(document, f"the new key is now {current}")
     if retired is not None:
