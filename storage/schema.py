@@ -80,7 +80,7 @@ if TYPE_CHECKING:
 
     from storage.kv import Batch, KeyValueStore
 
-SCHEMA_VERSION: Final = 9
+SCHEMA_VERSION: Final = 10
 """Version of the layout. A database with another version is rejected at startup."""
 
 IDENTITY_KEY: Final = b"m/identity"

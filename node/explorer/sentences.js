@@ -3,8 +3,8 @@
 // A sentence is an array of a subject, a verb and any further parts, which are joined by spaces. A
 // part can be a function of the transaction, which holds the names and the decimal places.
 //
-// A sentence says that somebody acted only if the receipt proves it. Agencies come from the field
-// `agencies` of an event, never from an address, which can later belong to another organisation.
+// A sentence says that somebody acted only if the receipt proves it. Agencies and regulators come
+// from the ids in an event, never from an address, which can later belong to another organisation.
 import { html } from "./vendor/preact-htm.js";
 import { Account, Amount, AssetLink, Organisations, Quote } from "./components.js";
 import { formatClass, formatCount, isTitle } from "./format.js";
@@ -83,11 +83,15 @@ const EVENT_SENTENCES = {
   ],
   keys_changed: (event) => [account(event.account), "got new keys"],
   status_changed: (event) => [
-    account(event.admin),
+    organisations(event.organisation),
     event.status === "active" ? "reactivated" : "suspended",
     account(event.account),
   ],
-  organisation_registered: (event) => [account(event.regulator), "admitted", account(event.admin)],
+  organisation_registered: (event) => [
+    organisations(event.regulator_organisation),
+    "admitted",
+    organisations(event.organisation),
+  ],
   licence_set: describeLicence,
   asset_created: (event) => [account(event.admin), "created", assetLink(event.asset)],
   asset_changed: (event) => [
@@ -229,7 +233,7 @@ function describeLicence(event, transaction) {
     (operation) => operation.holder === organisation && operation.licence_class === licenceClass,
   );
   const licence = `${grant?.sandbox ? "sandbox " : ""}licence (${formatClass(licenceClass)})`;
-  const regulator = account(event.regulator);
+  const regulator = organisations(event.regulator_organisation);
   const holder = organisations(organisation);
   const isRevoked = event.until_ms < transaction.time_ms;
   if (isRevoked) return [regulator, "revoked", `the ${licence} of`, holder];

@@ -1,5 +1,5 @@
-// Tests that the explorer names the same agencies after their keys, admin accounts, sponsors and
-// powers have changed. The agencies cannot act afterwards, so this file runs near the end.
+// Tests that the explorer names the same agencies and regulators after their keys, admin accounts,
+// sponsors and powers have changed. They cannot act afterwards, so this file runs near the end.
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { dirname } from "node:path";
@@ -31,11 +31,11 @@ function mbi(commandLine) {
   return JSON.parse(execFileSync(process.env.MBI, args, { env, stdio: "pipe" }));
 }
 
-/** Send one operation, and return the transaction's `id` and the `settlement` that it concerns. */
+/** Send one operation, and return the transaction's `id` with the fields of its first event. */
 async function send(commandLine) {
   const { id } = mbi(`tx op ${commandLine} --yes --wait`);
   const { events } = await client.request(`/v1/transactions/${id}`);
-  return { id, settlement: events[0].settlement };
+  return { ...events[0], id };
 }
 
 function orderHold(signers, basis, duration) {
@@ -100,6 +100,24 @@ async function enforce() {
   return pages;
 }
 
+/** Admit, license and suspend as the regulator. Return pages and texts as `enforce` does. */
+async function regulate() {
+  const pages = [];
+  async function act(commandLine, sentence, label) {
+    const { id } = await send(`${commandLine} --from gov-1-admin`);
+    pages.push([`tx/${id}`, `^${REGULATOR} ${sentence}.* ${label} ${REGULATOR} \\(gov-1\\)`]);
+  }
+  const newcomer = "--organisation newcomer --name Newcomer --kind commercial --keys alice\t1 --number 1";
+  await act(`register_organisation ${newcomer}`, "admitted Newcomer", "Admitted by");
+  const licence = "--holder newcomer --licence-class e_money";
+  await act(`grant_licence ${licence} --scope Wallets --until 9d`, "granted a licence", "Licence set by");
+  await act(`revoke_licence ${licence}`, "revoked the licence", "Licence set by");
+  const officer = "--organisation gov-1 --keys bob\t1 --number 1";
+  const { account } = await send(`register_account --from gov-1-admin ${officer}`);
+  await act(`set_status --account ${account} --status suspended`, "suspended", "Status set by");
+  return pages;
+}
+
 /** Give one agency new keys. The other loses its powers, and a bank adopts its old admin account. */
 async function changeAgencies() {
   await send("set_keys --from gov-2-admin --keys carol\t1");
@@ -109,11 +127,12 @@ async function changeAgencies() {
   for (const { home } of nodes.filter((node) => node.chamber))
     mbi(`network approve ${change} --home ${home} --yes`);
   mbi(`network submit ${change} --from alice --yes --wait`);
-  await send("adopt_account --from com-2-admin --from gov-1-admin --organisation com-2 --account gov-1-admin");
+  const adoption = "--from com-2-admin --from gov-1-admin --organisation com-2 --account gov-1-admin";
+  mbi(`tx op adopt_account ${adoption} --yes --wait`);
 }
 
-test("every act of enforcement keeps its agencies after they have changed", async () => {
-  const pages = await enforce();
+test("every act of a public power keeps its organisations after they have changed", async () => {
+  const pages = [...(await enforce()), ...(await regulate())];
   await changeAgencies();
   const page = await openPage(nodeUrl);
   for (const [path, pattern] of pages) {

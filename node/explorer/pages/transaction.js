@@ -239,8 +239,9 @@ function Authority({ transaction }) {
   const bases = [...operations, ...Object.values(transaction.ended_orders)]
     .map((order) => order.basis)
     .filter((basis) => hasSucceeded && typeof basis === "string");
+  const recordedRows = [...agencyRows(transaction), ...organisationRows(transaction)];
   const rows = [
-    ...agencyRows(transaction),
+    ...recordedRows,
     ...[...new Set([sender, ...actors])].map((address) => accountRow(address, transaction)),
     ...[...new Set(settlementIds)].map((id) => settlementRow(id, transaction)),
     ...[...new Set(bases)].map((basis) => ["Legal basis", html`<${Basis} text=${basis} />`]),
@@ -248,11 +249,10 @@ function Authority({ transaction }) {
       .filter(({ type }) => type === "title_discharged")
       .map((event) => ["Discharged", html`<${Encumbrance} discharge=${event} by=${transaction} />`]),
   ];
-  const hasAgencies = events.some((event) => event.agencies?.length > 0);
   return html`<${Section} title="Who acted">
     <${Facts} rows=${rows} />
     <p class="muted small">
-      ${hasAgencies && "The ledger recorded the ids of the agencies when they acted. "}
+      ${recordedRows.length > 0 && "The ledger recorded the ids of the organisations when they acted. "}
       Names and the sponsors of accounts are today's, and may have been different then.
     </p>
   <//>`;
@@ -282,6 +282,21 @@ function agencyRows(transaction) {
       [label, namedOrganisations(event.agencies, transaction)],
       sponsor && ["Signed as sponsor", namedOrganisations([sponsor], transaction)],
     ];
+  });
+}
+
+/** For each event of a regulator or sponsor, its label and the field that names who acted. */
+const ACTING_ORGANISATIONS = {
+  organisation_registered: { label: "Admitted by", field: "regulator_organisation" },
+  licence_set: { label: "Licence set by", field: "regulator_organisation" },
+  status_changed: { label: "Status set by", field: "organisation" },
+};
+
+/** Return a row for each kind of these acts, with the organisations that its events name. */
+function organisationRows(transaction) {
+  return Object.entries(ACTING_ORGANISATIONS).flatMap(([type, { label, field }]) => {
+    const ids = transaction.events.filter((event) => event.type === type).map((event) => event[field]);
+    return ids.length > 0 ? [[label, namedOrganisations([...new Set(ids)], transaction)]] : [];
   });
 }
 

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from ledger.genesis import genesis_json
 from ledger.instruments.assets import Burn
 from ledger.instruments.attestations import Attestation
+from ledger.instruments.governance import SetOrganisation
 from ledger.instruments.organisations import Licence, RevokeLicence
 from ledger.instruments.settlements import Settlement, settlement_id
 from ledger.operation import Operation
@@ -175,6 +176,15 @@ def test_an_order_shows_what_each_agency_did(chain: Chain) -> None:
     assert "then seized; ordered by police; confirmed by court" in words(
         f"account statement {ALICE}"
     )
+
+
+def test_a_licence_shows_the_regulator_that_granted_it(chain: Chain) -> None:
+    granted = send(chain, "regulator", grant("bank", AssetClass.SECURITY, chain.until()))
+    for organisation, admin in (("regulator", "alice"), ("court", "regulator")):
+        change = SetOrganisation(organisation, 1, (), address(admin))
+        chain.expect_ok("bob", chain.sign_change(change))
+    for command in (f"tx status {granted}", CHECK):
+        assert "regulator organisation regulator" in words(command).replace("_", " ")
 
 
 def test_a_memo_cannot_pass_for_the_words_of_the_command(chain: Chain) -> None:

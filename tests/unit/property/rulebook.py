@@ -79,7 +79,7 @@ class Rulebook:
     def execute(self, transaction: Any, now: int) -> str:
         """Apply a transaction atomically, and return the code that its receipt must have."""
         self.acts: list[tuple[str, ...]] = []
-        """For each act of enforcement in the transaction, the organisations that it names (6.4)."""
+        """The organisations that each act of an agency, regulator or sponsor names (6.4)."""
         key = transaction.sender, transaction.idempotency_key
         if key in self.used_keys:
             original = self.used_keys[key].transaction
@@ -282,11 +282,13 @@ class Rulebook:
 
     def register_organisation(self, op: Any) -> None:
         self.require_regulator(MEMBERSHIP)
+        self.acts.append((self.actor.organisation,))
         self.new("organisation", op.organisation, Organisation((), address_of(op)))
         self.new("account", address_of(op), Account(op.organisation, op, True))
 
     def require_licence_authority(self, op: Any) -> None:
         self.require_regulator(op.licence_class)
+        self.acts.append((self.actor.organisation,))
         found = self.state.get(("licence", op.holder, op.licence_class))
         if found and self.now <= found.until and found.regulator != self.actor.organisation:
             powers = self.state["organisation", found.regulator].powers
@@ -312,7 +314,9 @@ class Rulebook:
         self.change("account", self.actor_address, signing=op)
 
     def set_status(self, op: Any) -> None:
-        self.admin_of(self.account(op.account).organisation, 0 if op.status == 1 else MEMBERSHIP)
+        sponsor = self.account(op.account).organisation
+        self.admin_of(sponsor, 0 if op.status == 1 else MEMBERSHIP)
+        self.acts.append((sponsor,))
         require(op.account != self.actor_address, "admin_lockout")
         self.change("account", op.account, is_active=op.status == 1)
 

@@ -33,10 +33,11 @@ from ledger.crypto import sha256
 from ledger.errors import LedgerError
 from ledger.execution import simulate
 from ledger.genesis import Genesis, genesis_json, parse_genesis, records_by_key, successor_genesis
+from ledger.instruments.accounts import StatusChanged
 from ledger.instruments.attestations import Attestation
 from ledger.instruments.freezes import AccountRecovered
 from ledger.instruments.governance import SetOrganisation
-from ledger.instruments.organisations import Licence, Sandbox
+from ledger.instruments.organisations import Licence, LicenceSet, OrganisationRegistered, Sandbox
 from ledger.instruments.settlements import Leg
 from ledger.instruments.titles import Share
 from ledger.json_codec import base_type, field_types, union_members
@@ -295,7 +296,7 @@ class Player:
             if transaction.idempotency_key:
                 self.attempts.append(transaction)
         receipts = self._execute_and_compare(block, codes)
-        assert acts_of_enforcement(receipts) == acts, block
+        assert acting_organisations(receipts) == acts, block
 
     def play_transactions(self, block: list[DecodedTransaction]) -> None:
         """Execute a block of given transactions, and compare its receipts with the model."""
@@ -494,12 +495,16 @@ class Player:
         }
 
 
-def acts_of_enforcement(receipts: list[Receipt]) -> list[tuple[str, ...]]:
-    """Return the organisations of each event that names agencies, in the rulebook's form."""
+def acting_organisations(receipts: list[Receipt]) -> list[tuple[str, ...]]:
+    """Return the organisations of each event that names who acted, in the rulebook's form."""
     acts = []
     for each in (each for receipt in receipts for each in receipt.events):
         if isinstance(each, AccountRecovered):
             acts.append((*each.agencies, each.sponsor_organisation))
+        elif isinstance(each, LicenceSet | OrganisationRegistered):
+            acts.append((each.regulator_organisation,))
+        elif isinstance(each, StatusChanged):
+            acts.append((each.organisation,))
         elif agencies := getattr(each, "agencies", ()):
             acts.append(agencies)
     return acts

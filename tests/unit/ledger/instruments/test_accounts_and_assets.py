@@ -60,7 +60,7 @@ def chain() -> Chain:
     [
         ("bank", register("dave"), AccountRegistered(address("dave"), "bank", BANK)),
         ("joint", ROTATE, KeysChanged(address("joint"), ROTATE.keys, 1, 1)),
-        ("bank", SUSPEND, StatusChanged(ALICE, AccountStatus.SUSPENDED, BANK)),
+        ("bank", SUSPEND, StatusChanged(ALICE, AccountStatus.SUSPENDED, BANK, "bank")),
         ("bank", create("bank/USD"), AssetCreated("bank/USD", AssetClass.E_MONEY, ISSUER, BANK)),
         ("issuer", mint("issuer", 500), Minted(MYR, ISSUER, ISSUER, Amount(500))),
         ("issuer", burn(200), Burned(MYR, ISSUER, Amount(200))),

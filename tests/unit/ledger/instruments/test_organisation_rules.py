@@ -56,7 +56,9 @@ def test_a_new_organisation_has_an_admin_account_the_lowest_weight_and_no_powers
 ) -> None:
     admin = address("newbank")
     receipt = chain.send("central", NEW_BANK)
-    assert receipt.events == (OrganisationRegistered("newbank", admin, address("central")),)
+    assert receipt.events == (
+        OrganisationRegistered("newbank", admin, address("central"), "central"),
+    )
     assert chain.state.organisation("newbank") == Organisation(
         id="newbank", name="New Bank", kind=Chamber.COMMERCIAL, weight=1, powers=(), admin=admin
     )
@@ -137,7 +139,9 @@ def test_a_licence_needs_a_printable_scope_and_a_registered_holder(chain: Chain)
 def test_a_grant_stores_and_reports_the_licence(chain: Chain) -> None:
     until_ms = chain.until()
     receipt = chain.send("central", grant("bank", AssetClass.LAND, until_ms))
-    assert receipt.events == (LicenceSet("bank", AssetClass.LAND, until_ms, address("central")),)
+    assert receipt.events == (
+        LicenceSet("bank", AssetClass.LAND, until_ms, address("central"), "central"),
+    )
     assert chain.state.record(Licence.key("bank", AssetClass.LAND)) == Licence(
         holder="bank",
         licence_class=AssetClass.LAND,
@@ -151,7 +155,9 @@ def test_a_grant_stores_and_reports_the_licence(chain: Chain) -> None:
 def test_a_revoked_licence_ends_one_millisecond_before_the_block(chain: Chain) -> None:
     until_ms = TimeMs(chain.next_time_ms - 1)
     receipt = chain.send("central", RevokeLicence(None, "bank", AssetClass.E_MONEY))
-    assert receipt.events == (LicenceSet("bank", AssetClass.E_MONEY, until_ms, address("central")),)
+    assert receipt.events == (
+        LicenceSet("bank", AssetClass.E_MONEY, until_ms, address("central"), "central"),
+    )
 
 
 def test_another_regulator_cannot_replace_a_licence_until_it_has_ended(chain: Chain) -> None:

@@ -1,4 +1,4 @@
-"""The API names only those who acted, and names the same agencies whatever changes later."""
+"""The API names only those who acted, and the same organisations whatever changes later."""
 
 from __future__ import annotations
 
@@ -8,12 +8,14 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from ledger.instruments.accounts import AdoptAccount, SetKeys
+from ledger.instruments.accounts import AdoptAccount, SetKeys, SetStatus
 from ledger.instruments.freezes import LIFT_FREEZE
 from ledger.instruments.governance import SetOrganisation
+from ledger.instruments.organisations import RegisterOrganisation, RevokeLicence
 from ledger.instruments.settlements import settlement_id
 from ledger.operation import Operation
-from ledger.records import AssetClass
+from ledger.records import AccountStatus, AssetClass
+from ledger.validators import Chamber
 from ledger.values import Digest, format_address
 from tests.support import operations as make
 from tests.support.chain import Chain
@@ -101,6 +103,35 @@ def test_every_act_of_enforcement_keeps_its_agencies(ledger: Ledger) -> None:
     assert_same_agencies()
     change_the_agencies(chain)
     assert_same_agencies()
+
+
+def test_licences_admissions_and_suspensions_keep_their_organisation(ledger: Ledger) -> None:
+    chain = ledger.chain
+    powers = (AssetClass.SECURITY, AssetClass.MEMBERSHIP, AssetClass.ENFORCEMENT)
+    chain.expect_ok("regulator", make.grant("bank", AssetClass.SECURITY, chain.until()))
+    for change in (
+        SetOrganisation("regulator", 1, (), address("regulator")),
+        SetOrganisation("police", 1, tuple(sorted(powers)), address("police")),
+    ):
+        chain.expect_ok("bob", chain.sign_change(change))
+    keys = (key_weight("newbank"),)
+    transaction = chain.transaction(
+        "police",
+        RevokeLicence(None, "bank", AssetClass.SECURITY),  # Another regulator granted it.
+        RegisterOrganisation(None, "newbank", "New Bank", Chamber.COMMERCIAL, keys, 1, 1),
+        make.grant("police", AssetClass.MEMBERSHIP, chain.until()),
+        make.register("officer", "police"),
+        SetStatus(None, address("officer"), AccountStatus.SUSPENDED),
+    )
+    assert chain.execute(transaction).receipts[0].code == "ok"
+    change_the_agencies(chain)
+
+    shown = ledger.get(f"transactions/{transaction.id.hex()}")
+    assert shown["parties"][shown["sender"]]["organisation"] == "bank"
+    revocation, admission, grant, _, suspension = shown["events"]
+    for event in (revocation, admission, grant):
+        assert event["regulator_organisation"] == "police", event
+    assert suspension["organisation"] == "police"
 
 
 def test_only_accounts_whose_signatures_were_accepted_are_proven(ledger: Ledger) -> None:
