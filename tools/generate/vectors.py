@@ -82,6 +82,7 @@ from tests.support.genesis import (
 from tests.support.operations import pay
 from tools.generate import certificates, genesis_rules, limits, proof_cases, spellings
 from tools.generate.chains import (
+    agencies,
     assets,
     authority,
     bodies,
@@ -525,6 +526,7 @@ DOCUMENTS = {
     "execution-deliveries": deliveries.document,
     "execution-holds": holds.document,
     "execution-freezes": freezes.document,
+    "execution-agencies": agencies.document,
     "execution-authority": authority.document,
     "execution-sequences": sequences.document,
     "execution-members": members.document,

@@ -115,7 +115,9 @@ def _replays(script: LinkedScript) -> None:
     variant = script.variant(once, "gov-1").wire
     offer("the same transaction twice", repeated, child(once, once))
     offer("one id with two valid signatures", repeated, child(once, variant))
-    offer("two transactions with one nonce", "ok", child(once, wire("gov-1", last_ms, "INV/2")))
+    other = wire("gov-1", last_ms, "INV/2")
+    offer("one id twice, with another transaction between", repeated, child(once, other, variant))
+    offer("two transactions with one nonce", "ok", child(once, other))
 
     forged = wire("gov-1", last_ms, "INV/1", signers=["alice"])
     script.extend("a stranger uses the sender and nonce", child(forged), "insufficient_signatures")

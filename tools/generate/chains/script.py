@@ -9,6 +9,7 @@ from ledger.block import Block
 from ledger.genesis import Genesis, genesis_json
 from ledger.instruments.settlements import ProposeSettlement, settlement_id
 from ledger.operation import Operation
+from ledger.transaction import Receipt
 from ledger.values import Digest, TimeMs, encode, name_of
 from tests.support.chain import Chain, make_header
 from tests.support.genesis import address, make_economy
@@ -49,8 +50,8 @@ class Script:
 
     def check(
         self, case: str, code: str, sender: str, *operations: Operation, **options: Any
-    ) -> None:
-        """Execute a transaction in a block of its own, and assert its receipt's code."""
+    ) -> Receipt:
+        """Execute a transaction in a block of its own, assert its code, and return its receipt."""
         transaction = self.chain.transaction(sender, *operations, **options)
         header = make_header(self.chain.state.height + 1, [transaction], time_ms=self.now_ms)
         outcome = self.chain.add(Block(header, b"", [transaction.wire], ())).outcome
@@ -71,6 +72,7 @@ class Script:
                 ],
             }
         )
+        return receipt
 
     def prepare(self, sender: str, *operations: Operation, **options: Any) -> None:
         """Execute a successful transaction that only prepares the state for later cases."""
