@@ -75,7 +75,7 @@ const EVENT_SENTENCES = {
       ? [account(event.issuer), "removed", assetLink(event.asset), "from the register"]
       : [account(event.issuer), "burned", amount(event)],
   account_registered: (event, { operations }) => [
-    account(event.admin),
+    organisations(event.organisation),
     operations.some(({ type, account: id }) => type === "adopt_account" && id === event.account)
       ? "became the sponsor of"
       : "opened an account for",
@@ -151,8 +151,11 @@ const EVENT_SENTENCES = {
   title_encumbered: describeEncumbrance,
   title_discharged: describeDischarge,
   anchored: (event) => [account(event.account), "recorded the document", quote(event.reference)],
-  document_attested: (event) => [account(event.admin), "attested a document"],
-  document_revoked: (event) => [account(event.admin), "revoked its attestation of a document"],
+  document_attested: (event) => [organisations(event.organisation), "attested a document"],
+  document_revoked: (event) => [
+    organisations(event.organisation),
+    "revoked its attestation of a document",
+  ],
   organisation_changed: (event) => [
     "The validators",
     "updated",

@@ -100,7 +100,7 @@ const USES = [
   {
     label: "Certificates",
     text: "Check a file attested by",
-    party: "admin",
+    party: "organisation",
     eventType: "document_attested",
     path: () => "verify",
   },

@@ -20,7 +20,7 @@ const VALUES = {
 /** The operations whose fields the sentence of an event needs. */
 const OPERATIONS = { title_encumbered: "charge_title" };
 const SENTENCES = {
-  account_registered: "admin opened an account for account",
+  account_registered: "organisation opened an account for account",
   keys_changed: "account got new keys",
   status_changed: "organisation suspended account",
   asset_created: "admin created bank/MYR",
@@ -31,8 +31,8 @@ const SENTENCES = {
   holder_authorised: "issuer authorised holder to hold bank/MYR",
   network_changed: "The validators scheduled a change to the network",
   organisation_changed: "The validators updated organisation",
-  document_attested: "admin attested a document",
-  document_revoked: "admin revoked its attestation of a document",
+  document_attested: "organisation attested a document",
+  document_revoked: "organisation revoked its attestation of a document",
   leg_proposed: "source proposed a settlement of 1,000.00 bank/MYR from giver to receiver",
   witnessed: "witness agreed to a settlement",
   locked: "giver locked 1,000.00 bank/MYR for a settlement",
