@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import cache
 from typing import Any, Final, Literal
 
-from msgspec import Struct, field
+from msgspec import Struct
 
 from ledger.errors import InvariantViolation
 from ledger.execution import find_original
@@ -141,13 +141,17 @@ class EndedOrder(ResponseModel):
 
 
 class Transaction(Outcome):
-    """A transaction with its contents and its effects."""
+    """A transaction with its contents and its effects.
+
+    If the status is `unknown`, `rejected` or `expired`, the node lacks the contents, and every
+    field from `time_ms` to `ended_orders` is null. An empty list always means that there are none.
+    """
 
     time_ms: TimeMs | None = None
     """The time of the block that contains the transaction."""
     sender: Address | None = None
     """The account in whose name the transaction was sent. See `proven_accounts`."""
-    proven_accounts: tuple[Address, ...] = ()
+    proven_accounts: tuple[Address, ...] | None = None
     """The accounts whose signatures the receipt shows to have been accepted: the sender, and the
     sources of the operations that passed. It is empty while the transaction is pending, and if it
     had no effect for a reason that precedes its first operation. Any other account is only named.
@@ -161,24 +165,24 @@ class Transaction(Outcome):
     weight: int | None = None
     """A measure of the work that the transaction can cause. Blocks and the mempool limit the total
     weight of their transactions."""
-    operations: tuple[AnyOperation, ...] = ()
+    operations: tuple[AnyOperation, ...] | None = None
     """The requested operations. An account that they name need not have signed."""
-    events: tuple[AnyEvent, ...] = ()
+    events: tuple[AnyEvent, ...] | None = None
     """The events that the operations produced, in order."""
-    changes: tuple[BalanceChange, ...] = ()
+    changes: tuple[BalanceChange, ...] | None = None
     """The changes to available balances. Locking an amount in a settlement or under a court order
     counts as a debit."""
-    parties: dict[str, Party] = field(default_factory=dict)
+    parties: dict[str, Party] | None = None
     """Display information about the registered accounts involved, by address. It is today's, and
     may differ from that at the time of the transaction."""
-    organisations: dict[str, str] = field(default_factory=dict)
+    organisations: dict[str, str] | None = None
     """Today's names of the organisations in `events` and `ended_orders`, by id."""
-    decimals: dict[str, int] = field(default_factory=dict)
+    decimals: dict[str, int] | None = None
     """The number of decimal places of the assets involved, by asset id."""
-    title_shares: dict[str, Amount] = field(default_factory=dict)
+    title_shares: dict[str, Amount] | None = None
     """The total number of shares of each title involved, by title id. It is 0 for a title that has
     been removed from its register."""
-    ended_orders: dict[str, EndedOrder] = field(default_factory=dict)
+    ended_orders: dict[str, EndedOrder] | None = None
     """The court orders that the transaction ended, by order id. Their events have the same types as
     those of an exchange that is delivered or cancelled."""
 

@@ -245,6 +245,16 @@ test("a node without the early blocks says where its history begins", async () =
   await page.close();
 });
 
+test("an expired transaction has a page, although its contents are null", async () => {
+  const path = `/v1/transactions/${"0".repeat(64)}`;
+  const json = { ...(await client.request(path)), status: "expired", code: "expired" };
+  const page = await openPage(nodeUrl);
+  await page.route(`**${path}*`, (route) => route.fulfill({ json }));
+  await page.goto(`${nodeUrl}/tx/${json.id}`);
+  await waitForText(page, /This transaction was not executed/);
+  await page.close();
+});
+
 test("a search says when it shows only some results, or has failed", async () => {
   const page = await openPage(nodeUrl);
   await page.getByRole("combobox").fill("zz-1");

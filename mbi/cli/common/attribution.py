@@ -36,8 +36,10 @@ def attribution_note(
     return None
 
 
-def has_given_up_key(transaction: Json) -> bool:
-    """Return whether a transaction succeeded without operations, which gives up its key."""
+def has_given_up_key(transaction: Json) -> bool | None:
+    """Return whether a transaction succeeded without operations, or None if it is unknown."""
+    if transaction["status"] == "unknown":
+        return None
     return transaction["status"] == "finalized" and transaction.get("operations") == []
 
 

@@ -321,7 +321,7 @@ def _print_replay(session: Session, original_id: str, repeat: DecodedTransaction
         raise DuplicateTransaction(repeat.id.hex(), original_id)
     # The original has succeeded, even if the node has pruned its block and no longer knows it.
     outcome = {**look_up(session, original_id), "status": "finalized"}
-    print_outcome(session, outcome, _created(repeat), replayed=True)
+    print_outcome(session, outcome, repeat, replayed=True)
 
 
 def _created(decoded: DecodedTransaction) -> list[Json]:
@@ -418,7 +418,7 @@ def submit_signed(
             outcome = wait_for_outcome(session, outcome["id"])
         except (Unreachable, ApiProblem, OutcomeUnknown) as error:
             raise OutcomeUnknown(f"{error}; {advice}") from error
-    print_outcome(session, outcome, _created(decoded))
+    print_outcome(session, outcome, decoded)
 
 
 def _repeat_advice(decoded: DecodedTransaction) -> str:
@@ -524,14 +524,19 @@ def _wait_for_window(session: Session, decoded: DecodedTransaction, *, may_wait:
 
 
 def print_outcome(
-    session: Session, outcome: Json, created: Sequence[Json] = (), *, replayed: bool = False
+    session: Session,
+    outcome: Json,
+    sent: DecodedTransaction | None = None,
+    *,
+    replayed: bool = False,
 ) -> None:
     """Print a transaction's status, or raise :class:`OperationFailed` if it did not succeed.
 
     Args:
         session: The command's session.
         outcome: The node's JSON document of the transaction.
-        created: The ``kind`` and ``id`` of each account or settlement that the transaction creates.
+        sent: The transaction or its repeat, if the command has it. ``outcome`` lacks the operations
+            if it is the response to a submission, or if the node does not have the block.
         replayed: Whether the transaction is the original of a request that this command repeated.
     """
     summary = f"transaction {outcome['id']} {outcome['status']}"
@@ -543,11 +548,18 @@ def print_outcome(
         raise OperationFailed(f"{summary}: {outcome.get('code')}: {outcome.get('detail')}")
     if outcome.get("height") is not None:
         summary += f" in block {outcome['height']}"
-    if has_given_up_key(outcome):
+    if sent is None:
+        created = []
+        is_given_up = has_given_up_key(outcome)
+    else:
+        created = _created(sent)
+        is_given_up = has_given_up_key(outcome | {"operations": list(sent.transaction.operations)})
+    if is_given_up:
         summary += "; its idempotency key is given up, and nothing was paid"
     elif replayed:
         summary += "; it carried out this request earlier, so nothing more was done"
-    session.output.result({**outcome, "created": list(created), "replayed": replayed}, summary)
+    findings = {"created": created, "replayed": replayed, "is_given_up": is_given_up}
+    session.output.result(outcome | findings, summary)
     for item in created:
         session.output.text(f"{item['kind']} {item['id']}")
 

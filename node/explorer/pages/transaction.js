@@ -80,6 +80,10 @@ export default function TransactionPage({ id }) {
     network=${network}
     nodeName=${nodeStatus.name}
   />`;
+  const contents = html`
+    <${Authority} transaction=${transaction} />
+    <${BalanceChanges} transaction=${transaction} />
+    <${Operations} transaction=${transaction} />`;
   const proof = html`<${ProofSection}
     href="v1/transactions/${id}/proof"
     name=${id.slice(0, 8)}
@@ -94,9 +98,7 @@ export default function TransactionPage({ id }) {
     ${hasTimeline && timeline}
     <div class="columns">
       <div>
-        ${transaction.sender && html`<${Authority} transaction=${transaction} />`}
-        <${BalanceChanges} transaction=${transaction} />
-        <${Operations} transaction=${transaction} />
+        ${transaction.sender && contents}
       </div>
       <aside>
         ${isInBlock && proof}

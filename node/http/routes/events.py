@@ -396,6 +396,7 @@ def _transaction_items(
         topics=frozenset({"transactions", f"transaction:{transaction_id}"}),
         message=_encode_message(format_id(position), "transaction", data),
     )
+    assert transaction.events is not None
     for index, event in enumerate(transaction.events):
         event_type = name_of(type(event))
         account_topics = {f"account:{format_address(address)}" for address in event_accounts(event)}

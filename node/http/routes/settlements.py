@@ -155,6 +155,7 @@ async def orders(node: Node, page: PageRequest) -> Page[OrderTransaction]:
     transactions = await read_history(node, ORDER_TOPICS, page)
     items = []
     for transaction in transactions.items:
+        assert transaction.events is not None
         holds = {
             event.settlement.hex(): describe_settlement(node, event.settlement, transaction)
             for event in transaction.events
@@ -226,6 +227,8 @@ def _first_transaction(node: Node, id_: Digest) -> Transaction | None:
 def _original_fields(id_: Digest, transaction: Transaction) -> dict[str, object]:
     """Return the terms of a settlement, or nothing if another transaction created it."""
     assert transaction.sender is not None
+    assert transaction.operations is not None
+    assert transaction.events is not None
     for operation in transaction.operations:
         if not isinstance(operation, ProposeSettlement | OrderHold):
             continue

@@ -106,7 +106,7 @@ async def transaction(node: Node, id: Digest) -> TransactionDetail:
     """Get a transaction and its status.
 
     An unknown id is not an error: the response then has the status `unknown`. For an unknown,
-    rejected or expired transaction, the fields that describe the contents are empty. A node that
+    rejected or expired transaction, the fields that describe the contents are null. A node that
     prunes its history also reports `unknown` for a transaction from before its `first_height`.
 
     Args:
@@ -154,6 +154,7 @@ def _pending_detail(node: Node, entry: Entry) -> TransactionDetail:
         detail=node.readiness.reason,  # If the node is not ready, this explains the delay.
         times=TransactionTimes(received_ms=entry.received_ms),
         wire=decoded.wire,
+        proven_accounts=(),
         **content_fields(node, decoded, events=()),
     )
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import time
 from collections.abc import Iterator
@@ -19,17 +20,19 @@ from ledger.instruments.attestations import Attestation
 from ledger.instruments.governance import SetOrganisation
 from ledger.instruments.organisations import Licence, RevokeLicence
 from ledger.instruments.settlements import Settlement, settlement_id
+from ledger.json_codec import operation_to_json
 from ledger.operation import Operation
 from ledger.records import Asset, AssetClass
-from ledger.values import Amount, Digest, format_address
+from ledger.values import Amount, Digest, Height, format_address
 from mbi import check_proof
 from mbi.cli.common.base import Session
 from mbi.cli.common.summary import summarize
 from node.home.config import HttpConfig, NodeConfig
 from node.http.server import serve
+from storage.schema import SPAN_HEIGHTS
 from tests.cluster.cluster import free_port
-from tests.support.chain import Chain
-from tests.support.genesis import MYR, THB, address, make_economy
+from tests.support.chain import Chain, write_batch
+from tests.support.genesis import MYR, THB, address, make_economy, make_seed
 from tests.support.node import in_a_thread, make_observer
 from tests.support.operations import (
     DOCUMENT,
@@ -78,6 +81,13 @@ def send(chain: Chain, sender: str, *operations: Operation, **options: Any) -> s
     transaction_id = chain.send(sender, *operations, **options).transaction_id.hex()
     fetch_proof(transaction_id)
     return transaction_id
+
+
+def prune(chain: Chain) -> None:
+    """Make the node lack every block so far."""
+    chain.blocks(SPAN_HEIGHTS)
+    with write_batch(chain.store) as batch:
+        chain.chain.set_first_height(batch, Height(SPAN_HEIGHTS))
 
 
 def check_standalone(chain: Chain) -> None:
@@ -142,6 +152,22 @@ def test_a_key_that_was_given_up_is_not_shown_as_a_payment(
     repeat = send(chain, "alice", idempotency_key="invoice-1")
     assert "was given up earlier" in words(f"tx status {repeat} ", 1)
     assert "was given up earlier" in words(CHECK, 1)
+
+
+def test_a_repeated_payment_is_not_called_given_up_after_pruning(chain: Chain) -> None:
+    payment = pay("bob", 900)
+    original = send(chain, "alice", payment, idempotency_key="invoice-1")
+    Path("alice.hex").write_text(make_seed("alice").hex())
+    Path("alice.hex").chmod(0o600)
+    mbi("keys import alice --file alice.hex --unencrypted")
+    draft = {"operations": [operation_to_json(payment)], "idempotency_key": "invoice-1"}
+    Path("draft.json").write_text(json.dumps(draft))
+    repeat = "tx submit draft.json --from alice"
+    prune(chain)
+    assert "it carried out this request earlier" in words(repeat)
+    replay = mbi_json(repeat)
+    assert (replay["operations"], replay["is_given_up"]) == (None, False)
+    assert mbi_json(f"tx status {original}", 4)["is_given_up"] is None
 
 
 def test_an_order_shows_what_each_agency_did(chain: Chain) -> None:

@@ -27,7 +27,7 @@ func main() {
 	block := must(client.BlockWithResponse(ctx, fmt.Sprint(*found.Height), nil)).JSON200
 	genesis := must(client.GenesisWithResponse(ctx, nil)).JSON200
 	fmt.Println(string(must(json.Marshal(map[string]any{
-		"amount":       must(found.Operations[0].ValueByDiscriminator()).(Transfer).Amount,
+		"amount":       must((*found.Operations)[0].ValueByDiscriminator()).(Transfer).Amount,
 		"last":         statement.Items[0].Id,
 		"transactions": block.TransactionCount,
 		"network":      (*genesis)["network"],

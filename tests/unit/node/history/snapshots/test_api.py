@@ -208,6 +208,7 @@ def test_a_pruned_payment_is_never_reported_as_expired_or_rejected(
     assert (item["id"], item["status"], item["code"]) == (identifier, "unknown", "pruned")
     found = partial.get(f"/v1/transactions/{identifier}")
     assert (found["status"], found["first_height"]) == ("unknown", FIRST_HEIGHT)
+    assert [name for name, value in found.items() if value in ([], {})] == []
     assert found["first_time_ms"] == partial.status()["first_time_ms"] == item["first_time_ms"]
 
 
