@@ -134,7 +134,7 @@ def block_list(session: Session, limit: int | None) -> None:
     warn_if_stale(session)
     blocks = session.client().items("/v1/blocks", order="desc")
     _print_list(session, blocks, BLOCK_COLUMNS, limit)
-    _warn_if_pruned(session)
+    _explain_history_start(session)
 
 
 @click.command(cls=MbiCommand)
@@ -236,7 +236,7 @@ def account_history(session: Session, address: str, limit: int | None) -> None:
     path = f"/v1/accounts/{path_segment(session.resolve_address(address))}/transactions"
     warn_if_stale(session)
     _print_transactions(session, session.client().items(path), limit)
-    _warn_if_pruned(session)
+    _explain_history_start(session)
 
 
 def _print_transactions(session: Session, items: Iterable[Json], limit: int | None = None) -> None:
@@ -254,12 +254,15 @@ def _transaction_row(transaction: Json) -> Json:
     return row
 
 
-def _warn_if_pruned(session: Session) -> None:
-    """Warn if the node has deleted old blocks. If it has not, ``first_height`` is 0."""
-    if first_height := session.view.require_node().get("first_height"):
+def _explain_history_start(session: Session) -> None:
+    """Say where the history begins. Even block 0 has a past if the chain continues an export."""
+    status = session.view.require_node()
+    if first_height := status.get("first_height"):
         session.output.warn(
             f"this node has no history before block {first_height}; ask an archive node for that"
         )
+    else:
+        session.output.note(f"this chain began at {time_text(status['first_time_ms'])}")
 
 
 def make_record_group(kind: str) -> click.Group:

@@ -173,7 +173,8 @@ class Client:
     def receipt(self, transaction_id: str) -> Receipt | None:
         """Return the receipt of a transaction, or None if it is not in a final block so far.
 
-        None does not mean that the transaction can no longer take effect.
+        None does not mean that the transaction can no longer take effect. If this chain continues
+        an export, None is also the result for a transaction that was paid on the old chain.
 
         Raises:
             TransactionFailed: The transaction is in a final block, but had no effect.

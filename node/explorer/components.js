@@ -234,10 +234,15 @@ export function ListEnd({ list, label = "Show more", isHistory = false }) {
     ${list.refresh && outdatedNotice}`;
 }
 
-/** Says where history begins on a node that is pruned or was restored from a snapshot. */
+/** Says where history begins. Even block 0 may have a past, if the chain continues an export. */
 export function HistoryStart() {
   const { status } = useLive();
-  if (!status?.first_height) return null;
+  if (!status) return null;
+  if (status.first_height === 0) {
+    return html`<p class="muted">
+      This chain began on ${formatDateTime(status.first_time_ms)}, and shows nothing earlier.
+    </p>`;
+  }
   return html`<p class="muted">
     This node's history begins at <${BlockLink} height=${status.first_height} />, on${" "}
     ${formatDateTime(status.first_time_ms)}. For anything earlier, use a node that keeps all blocks.

@@ -15,7 +15,8 @@ async function fetchResults(query, status) {
     if (hasMore) return { items, note: "There may be more. Type the whole id." };
     if (items.length > 0) return { items };
     const firstHeight = status?.first_height;
-    return { items, note: firstHeight ? `No results since block ${firstHeight}` : "No results" };
+    const scope = firstHeight ? `since block ${firstHeight}` : "on this chain";
+    return { items, note: `No results ${scope}` };
   } catch (error) {
     return { items: [], note: `The search failed. ${error.message}` };
   }

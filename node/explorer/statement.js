@@ -3,8 +3,9 @@ import { html, useState } from "./vendor/preact-htm.js";
 import { usePagedList } from "./api.js";
 import { nowMs } from "./clock.js";
 import { Account, ListEnd, Quote, Section } from "./components.js";
-import { formatAmount, formatChange, formatDate } from "./format.js";
+import { formatAmount, formatChange, formatDate, formatDateTime } from "./format.js";
 import { TransactionList, dateColumn } from "./lists.js";
+import { useLive } from "./live.js";
 
 const SELECTABLE_MONTHS = 12;
 const ALL_ASSETS = "";
@@ -25,6 +26,9 @@ export function Statement({ address, height, balances }) {
   const query = buildQuery(showsTransactions ? ALL_ASSETS : choice, monthStartMs);
   const route = showsTransactions ? "transactions" : "statement";
   const list = usePagedList(`/v1/accounts/${address}/${route}?limit=20&${query}`, height);
+
+  const { status } = useLive();
+  const reachesHistoryStart = !monthStartMs || Number(monthStartMs) <= status?.first_time_ms;
 
   const assetOptions = [
     ...balances.map((balance) => ({ value: balance.asset, label: balance.asset })),
@@ -55,7 +59,7 @@ export function Statement({ address, height, balances }) {
     ${monthStartMs && list.firstPage?.opening_balance && html`<${Totals} page=${list.firstPage} />`}
     ${content}
     ${isEmpty && html`<p>${emptyText}</p>`}
-    <${ListEnd} list=${list} label="Show earlier" isHistory=${!monthStartMs} />
+    <${ListEnd} list=${list} label="Show earlier" isHistory=${reachesHistoryStart} />
   <//>`;
 }
 
@@ -104,7 +108,9 @@ function Totals({ page }) {
   const opening = formatAmount(page.opening_balance, page.decimals);
   const closing = formatAmount(page.closing_balance, page.decimals);
   const note = page.is_partial ? " so far. This month has not ended." : "";
-  return html`<p class="muted">Opening balance ${opening}, closing balance ${closing}${note}</p>`;
+  const began = page.chain_began_ms;
+  const when = began ? ` when this chain began (${formatDateTime(began)})` : "";
+  return html`<p class="muted">Opening balance ${opening}${when}, closing balance ${closing}${note}</p>`;
 }
 
 /** The table of lines. If it has several assets, `namesAssets` must be set. */

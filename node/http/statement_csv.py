@@ -87,12 +87,17 @@ def describe_period(page: Mapping[str, Any]) -> str:
     starts_at_pruning_limit = 0 < page["from_height"] <= page["first_height"]
     if starts_at_pruning_limit:
         text += " The node does not retain earlier blocks."
+    opening_label = "Opening balance"
+    if page["chain_began_ms"] is not None:
+        began = time_text(page["chain_began_ms"])
+        text += f" This chain began at {began}, and the statement covers nothing earlier."
+        opening_label += f" at {began}"
     if page["is_partial"]:
         text += " The requested period has not ended yet, so more lines may follow."
     if page["opening_balance"] is not None:
         opening = units_text(int(page["opening_balance"]), page["decimals"])
         closing = units_text(int(page["closing_balance"]), page["decimals"])
-        text += f" Opening balance: {opening}. Closing balance: {closing}."
+        text += f" {opening_label}: {opening}. Closing balance: {closing}."
     return text
 
 

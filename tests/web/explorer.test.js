@@ -371,7 +371,7 @@ test("changing a statement's filter discards the pages that were already loaded"
   await page.getByRole("button", { name: "Show earlier" }).click();
   await page.locator(".statement .row-link").nth(20).waitFor();
   await page.getByLabel("Period").selectOption({ index: 6 });
-  await waitForText(page, /Nothing was found in this month/);
+  await waitForText(page, /Nothing was found in this month.*This chain began on/s);
   await page.close();
 });
 

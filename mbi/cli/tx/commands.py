@@ -76,6 +76,7 @@ from mbi.cli.tx.sending import (
     advice_after_waiting,
     look_up,
     missing_signers,
+    old_chain_warning,
     prepare,
     print_outcome,
     require_compatible_options,
@@ -568,6 +569,8 @@ def _print_status(session: Session, document: Json) -> None:
     session.output.fields(fields)
     if hint := pruning_hint(document):
         session.output.warn(hint)
+    elif document["status"] == "unknown":
+        session.output.warn(old_chain_warning(document))
     if not document.get("operations"):
         return
     contents = Preview()

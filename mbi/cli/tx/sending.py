@@ -489,9 +489,18 @@ def advice_after_waiting(session: Session, transaction_id: str) -> str:
     return (
         f"to get a definite answer, {safe_repeat}. If you can do neither, or the node rejects the "
         "repeat, compare its expiry, which is at most ten minutes after a node accepted it, with "
-        f"the time of this node's latest block, {time_text(status['time_ms'])}. If it expired "
-        "before that block, it has had no effect on this chain and never will, so stop waiting. "
-        f"Otherwise {later}"
+        f"the time of this node's latest block, {time_text(status['time_ms'])}. If it was signed "
+        "for this chain and expired before that block, it has had no effect and never will, so "
+        f"stop waiting. If it has not expired, {later}. Beware: {old_chain_warning(status)}"
+    )
+
+
+def old_chain_warning(document: Json) -> str:
+    """Return the warning about an unknown transaction, for a document whose history starts at 0."""
+    return (
+        f"this chain began at {time_text(document['first_time_ms'])}; if it continues an export, "
+        "only the old chain knows an earlier transaction, even one that was paid, so ask the "
+        "operators to look it up there before you sign it again or refund it"
     )
 
 

@@ -113,7 +113,8 @@ function UnknownTransaction() {
     <${StatusLabel}>Unknown<//>
     <p class="lead">
       The transaction may never have been submitted, may not have reached this node yet, or may be
-      pending only at other nodes. It is not in any block that this node has.
+      pending only at other nodes. It is not in any block that this node has. If this chain
+      continues an export, only the old chain knows the earlier transactions, even those that paid.
     </p>
     <${HistoryStart} />`;
 }

@@ -149,9 +149,13 @@ class StatementSummary(ResponseModel):
     """Whether the request gives no start for the period, and this node lacks the blocks before
     `from_height`. The account may then have earlier lines. A node that keeps every block can list
     them."""
+    chain_began_ms: TimeMs | None
+    """The time of the genesis if `from_height` is 0, and otherwise null. The statement says nothing
+    about any earlier time, even if the requested period includes it. If this chain continues an
+    export, only the old chain has the earlier lines."""
     opening_balance: Amount | None
     """The available balance before the period, in minor units. For a period that starts at height
-    0, it is the balance in the genesis. It is null if the request names no `asset`, or if the
+    0, it is the balance at `chain_began_ms`. It is null if the request names no `asset`, or if the
     period ended before the chain began."""
     closing_balance: Amount | None
     """The available balance after the period. It is null whenever `opening_balance` is null."""
@@ -262,6 +266,7 @@ def _summarize(node: Node, statement: _Statement) -> StatementSummary:
         to_height=heights.stop - 1,
         is_partial=is_partial,
         omits_pruned_blocks=not has_start and heights.start > 0,
+        chain_began_ms=node.genesis.time_ms if heights.start == 0 else None,
         opening_balance=opening,
         closing_balance=closing,
         decimals=None if asset is None else require_asset(node, asset).decimals,

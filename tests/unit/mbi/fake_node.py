@@ -44,7 +44,7 @@ class FakeNode:
         self.posted: dict[str, list[bytes]] = defaultdict(list)
         self.status = {"chain_id": CHAIN_ID, "height": height, "ready": True, "reason": None}
         self.status |= {"network": "test", "dev": False, "now_ms": time.time_ns() // 1_000_000}
-        self.status["time_ms"] = self.status["now_ms"]
+        self.status["time_ms"] = self.status["first_time_ms"] = self.status["now_ms"]
         self.documents: dict[str, Any] = {
             "/readyz": {"ready": True},
             "/v1/status": self.status,

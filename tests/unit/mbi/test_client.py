@@ -59,8 +59,9 @@ def test_failed_request_has_the_matching_exit_code(
 @pytest.mark.parametrize(
     ("document", "is_ready", "advice"),
     [
-        ({"status": "unknown"}, True, "If it expired before that block, it has had no effect"),
-        ({"status": "unknown"}, False, "Otherwise ask another node"),
+        ({"status": "unknown"}, True, "for this chain and expired before that block, it has had"),
+        ({"status": "unknown"}, True, "only the old chain knows an earlier transaction"),
+        ({"status": "unknown"}, False, "If it has not expired, ask another node"),
         ({"status": "unknown", "first_height": 5}, True, "cannot rule out that it succeeded"),
         ({"status": "pending"}, False, "ask another node"),
     ],

@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 import pytest
 from msgspec.structs import replace
 
+from ledger.genesis import successor_genesis
 from ledger.instruments.settlements import settlement_id
 from ledger.values import DAY_MS, Digest, Height, format_address, time_text
 from mbi.cli import run
@@ -254,6 +255,34 @@ def test_a_long_statement_is_complete_and_leaves_past_balances_available(ledger:
     )
     (balance,) = ledger.items(f"accounts/{ALICE}/balances?height=1")
     assert balance["amount"] == "1007"
+
+
+def test_a_statement_from_before_an_export_says_when_the_chain_began(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    old = Chain(make_economy())
+    payment = old.send("alice", pay("bob", 900)).transaction_id.hex()
+    began_ms = old.block().time_ms
+    records = [(key, record) for key in old.state.keys(b"") if (record := old.state.record(key))]
+    genesis = successor_genesis(
+        old.genesis, records, began_ms, old.genesis.validators, idempotency_entries=()
+    )
+    began = time_text(began_ms)
+    with serving(Chain(genesis)) as ledger:
+        ledger.chain.block()
+        query = f"asset={MYR}&from={old.genesis.time_ms}"
+        page = ledger.get(f"accounts/{ALICE}/statement?{query}")
+        assert (page["chain_began_ms"], page["opening_balance"]) == (began_ms, "100")
+        (end,) = ledger.rows(ALICE, query)
+        assert f"This chain began at {began}" in end["description"]
+        assert f"Opening balance at {began}: 1.00." in end["description"]
+        later = ledger.get(f"accounts/{ALICE}/statement?from={began_ms + 1}")
+        assert later["chain_began_ms"] is None
+        for command in (f"account statement {ALICE} --allow-stale", f"account history {ALICE}"):
+            assert run([*command.split(), "--node", ledger.url]) == 0
+            assert f"chain began at {began}" in capsys.readouterr().err
+        assert run(["tx", "status", payment, "--node", ledger.url]) == 4
+        assert "only the old chain" in " ".join(capsys.readouterr().err.split())
 
 
 def test_a_download_that_cannot_be_finished_fails(
