@@ -170,7 +170,11 @@ class Issuer:
         )
 
     def _issued_hashes(self, admin: str) -> list[str]:
-        """Return the hashes of an admin's credentials by number. Only new anchors are fetched."""
+        """Return the hashes of an admin's credentials by number. Only new anchors are fetched.
+
+        If an export has dropped anchors, issue with a new admin. Otherwise the numbers are used
+        again, and a new credential clears the bit of a revoked one.
+        """
         hashes = self._hashes[admin].copy()  # Threads must not append to the same list.
         while True:
             try:

@@ -106,7 +106,7 @@ class Payment:
                 "money on the old chain of an export; find the settlement with `mbi settlement "
                 "list`, and claim it before its expiry or cancel it afterwards"
             )
-        memo = self.client.get(f"/v1/transactions/{receipt.id}")["memo"]
+        memo = self.client.wait(receipt.id)["memo"]
         # Without the memo, the other side could present one settlement for several deals.
         if memo != self.reference:
             return None

@@ -90,9 +90,9 @@ class Deposit:
     """The address of the account that gave the amount, or None if it was minted."""
     settlement_id: str | None
     """The id of the settlement or hold that delivered the amount. None for a transfer or a mint."""
-    memo: str
+    memo: str | None
     """The memo of the transaction, which may be empty. For a settlement or hold, this is the memo
-    of the transaction that created it, and is also empty if the node no longer has that block."""
+    of the transaction that created it, and is None if the node does not have that block."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -218,12 +218,12 @@ class Client:
             settlement_id: The id in hex.
 
         Returns:
-            The settlement, or None if the node says that it does not exist, or that it has ended
-            and the node does not have the block that created it.
+            The settlement, or None if the node says that it does not exist.
 
         Raises:
             UsageError: The id is malformed.
             IntegrityViolation: The node reports terms that do not match the id. Use another node.
+            OutcomeUnknown: The settlement has ended, and the node lacks the block with its terms.
         """
         return self._run(settlements.settlement(self._pool, settlement_id))
 

@@ -19,7 +19,7 @@ from ledger.operation import Operation
 from ledger.text import validate_text_fields
 from ledger.values import DIGEST_BYTES, UNIX_EPOCH, Digest, format_address
 from mbi import results
-from mbi.errors import IntegrityViolation
+from mbi.errors import IntegrityViolation, OutcomeUnknown
 from mbi.sdk import queries
 from mbi.sdk.pool import NodePool
 from mbi.sdk.requests import as_usage_error
@@ -107,7 +107,11 @@ def settlement(pool: NodePool, settlement_id: str) -> Steps[results.Settlement |
         return None
     _, terms = _verify(settlement_id, response)
     if terms is None:
-        return None
+        raise OutcomeUnknown(
+            f"the node says that settlement {settlement_id} was "
+            f"{response['settlement']['outcome']}, but lacks the block with its terms; ask a node "
+            "that keeps the whole history, or the old chain if this one continues an export"
+        )
     assert terms.source is not None
     exchange = terms if isinstance(terms, ProposeSettlement) else None
     order = terms if isinstance(terms, OrderHold) else None

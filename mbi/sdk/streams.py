@@ -77,7 +77,7 @@ def deposits(pool: NodePool, address: str, after: str | None) -> Steps[None]:
                     transaction = yield from queries.transaction(pool, event.transaction_id)
                 if transaction["status"] != "finalized":  # For example, its block has been pruned.
                     raise Unreachable(f"no node has the memo of transaction {event.transaction_id}")
-                memo = transaction["memo"]
+                memo = transaction["memo"] or ""
             asset = event.data["asset"]
             deposit = Deposit(
                 cursor=event.cursor,
@@ -86,7 +86,7 @@ def deposits(pool: NodePool, address: str, after: str | None) -> Steps[None]:
                 amount=(yield from queries.to_decimal(pool, event.data["amount"], asset)),
                 sender=giver,
                 settlement_id=settlement_id,
-                memo=memo or "",
+                memo=memo,
             )
             yield Emit(deposit)
 
@@ -100,8 +100,7 @@ def _settlement_memo(pool: NodePool, settlement_id: str) -> Steps[str | None]:
     for transaction in page["items"]:
         for event in transaction["events"]:
             if event["type"] in OPENING_EVENTS and event["settlement"] == settlement_id:
-                memo: str | None = transaction["memo"]
-                return memo
+                return transaction["memo"] or ""
     return None
 
 

@@ -56,7 +56,8 @@ def describe_agencies(settlement: Json) -> dict[str, str]:
     ended_by = settlement["ended_by"]
     if not settlement["is_order"]:
         if settlement["outcome"] == "cancelled":
-            fields["cancelled by agency"] = agencies_text(ended_by)
+            label = "ended" if ended_by is None else "cancelled by agency"
+            fields[label] = agencies_text(ended_by)
     elif settlement["outcome"] == "delivered":
         fields["confirmed by"] = agencies_text(ended_by)
     elif settlement["outcome"] == "cancelled":

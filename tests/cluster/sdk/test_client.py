@@ -547,7 +547,7 @@ def test_deposits_survive_cut_streams_and_resume_at_a_cursor(
 
 
 def test_a_delivery_has_the_id_and_the_memo_of_its_settlement(
-    net: Devnet, connect: Connect, payee: str
+    net: Devnet, connect: Connect, proxy: Proxy, payee: str
 ) -> None:
     alice, notary = net.account("alice"), net.account("carol")
     leg = ops.Leg(giver=alice.address, receiver=payee, asset=MYR, amount="1")
@@ -559,6 +559,10 @@ def test_a_delivery_has_the_id_and_the_memo_of_its_settlement(
         deposit = next(stream)
     assert (deposit.settlement_id, deposit.memo) == (id_, "invoice 7")
     assert deposit.transaction_id == affirmation.id
+
+    proxy.always("/v1/history/settlement/", editing(items=[]))  # As if the proposal were pruned.
+    with closing(connect(proxy.url).deposits(payee, after=None)) as stream:
+        assert next(stream).memo is None
 
     two = [ops.ProposeSettlement(legs=[leg], until=until, salt=salt) for salt in (1, 2)]
     for receipt in (affirmation, alice.send(*two)):

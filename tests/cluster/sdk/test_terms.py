@@ -104,7 +104,8 @@ def test_the_sdk_returns_only_terms_that_match_the_id(
         with pytest.raises(mbi.IntegrityViolation):
             client.settlement(id_)
     lie(proxy, forget_terms)
-    assert client.settlement(id_) is None
+    with pytest.raises(mbi.OutcomeUnknown, match="was cancelled, but lacks the block"):
+        client.settlement(id_)
     proxy.rule = honest
     assert client.settlement("00" * 32) is None
     with pytest.raises(mbi.UsageError):

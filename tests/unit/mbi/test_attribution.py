@@ -27,6 +27,7 @@ from ledger.values import Amount, Digest, Height, format_address
 from mbi import check_proof
 from mbi.cli.common.base import Session
 from mbi.cli.common.summary import summarize
+from mbi.errors import OutcomeUnknown
 from node.home.config import HttpConfig, NodeConfig
 from node.http.server import serve
 from storage.schema import SPAN_HEIGHTS
@@ -211,6 +212,16 @@ def test_a_licence_shows_the_regulator_that_granted_it(chain: Chain) -> None:
         chain.expect_ok("bob", chain.sign_change(change))
     for command in (f"tx status {granted}", CHECK):
         assert "regulator organisation regulator" in words(command).replace("_", " ")
+
+
+def test_a_pruned_settlement_is_not_called_absent_or_cancelled_by_an_agency(chain: Chain) -> None:
+    legs = (leg("alice", "dave", MYR, 10), leg("dave", "alice", THB, 70))
+    cancelled = chain.propose("alice", propose_settlement(chain.until(1), *legs))
+    chain.expect_ok("alice", cancel(cancelled))
+    prune(chain)
+    assert "agency" not in words(f"settlement show {cancelled.hex()}")
+    with Session().client() as client, pytest.raises(OutcomeUnknown, match="was cancelled"):
+        client.settlement(cancelled.hex())
 
 
 def test_a_memo_cannot_pass_for_the_words_of_the_command(chain: Chain) -> None:
