@@ -13,7 +13,7 @@ from unittest import mock
 
 import pytest
 
-from mbi import Client, IdempotencyConflict, Key, MinorUnits, OutcomeUnknown
+from mbi import Client, IdempotencyConflict, Key, MinorUnits, OutcomeUnknown, Transaction
 from mbi.localnet.genesis import DEV_ASSET
 from storage.schema import SPAN_HEIGHTS
 from tests.cluster.api import Api
@@ -44,6 +44,22 @@ def prune_the_history_so_far(cluster: Cluster) -> None:
 
 def key_of(cluster: Cluster, name: str) -> Key:
     return Key.load(cluster.network.accounts_directory / f"{name}.pem")
+
+
+def write_giving_up(cluster: Cluster, file: Path) -> None:
+    """Write a signed transaction in which alice gives up an idempotency key."""
+    alice = key_of(cluster, "alice")
+    status = cluster.nodes[0].api.status()
+    transaction = Transaction.from_operations(
+        (),
+        memo="",
+        idempotency_key="invoice-2",
+        chain_id=status["chain_id"],
+        sender=alice.address,
+        signers=[alice.public_key],
+        until_ms=status["now_ms"] + 300_000,
+    )
+    file.write_text(transaction.sign(alice).to_json())
 
 
 @contextmanager
@@ -100,6 +116,18 @@ def test_nobody_pays_twice_and_a_wiped_validator_returns_from_a_snapshot(tmp_pat
                 Client(node.entry.http).receipt(original.id)
             received = cluster.balance(node, "bob") - opening_balance
             assert received == 1_000_000 + 100_000
+            assert_given_up(node)
+
+        def assert_given_up(node: Node) -> None:
+            options = f"--wait --node {node.entry.http}"
+            assert "given up" in mbi(f"tx submit {giving_up} {options}").out
+            assert "given up" in mbi(f"tx submit {giving_up_again} {options}", 1).err
+
+        giving_up = tmp_path / "giving-up.json"
+        giving_up_again = tmp_path / "giving-up-again.json"
+        write_giving_up(cluster, giving_up)
+        write_giving_up(cluster, giving_up_again)
+        assert_given_up(source)
 
         draft = tmp_path / "draft.json"
         signed = tmp_path / "signed.json"
@@ -123,7 +151,11 @@ def test_nobody_pays_twice_and_a_wiped_validator_returns_from_a_snapshot(tmp_pat
         assert "may have been executed" in mbi(f"tx submit {signed} {node_option}", 4).err
         invoice = f"--to {bob} --asset {DEV_ASSET} --amount 10000 --idempotency-key invoice-1"
         replay = mbi_json(f"tx send {invoice} --from {signer} {node_option}")
-        assert (replay["id"], replay["replayed"]) == (original.id, True)
+        assert (replay["id"], replay["replayed"], replay["is_given_up"]) == (
+            original.id,
+            True,
+            False,
+        )
         assert "ask an archive" in mbi(f"tx status {original.id} {node_option}", 4).err
         with mock.patch("mbi.cli.tx.sending.WAIT_TIMEOUT_S", 0):
             assert "ask an archive" in mbi(f"tx wait {original.id} {node_option}", 4).err

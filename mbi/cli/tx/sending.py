@@ -443,11 +443,17 @@ def _post(session: Session, decoded: DecodedTransaction, advice: str, *, wait: b
     except OutcomeUnknown as error:
         raise OutcomeUnknown(f"{error}; {advice}") from error
     except ApiProblem as error:
-        # `pruned` means that the transaction may be in an old block that the node has deleted. A
-        # script that took this for a failure would sign the payment again, and could pay twice.
-        if error.problem_code == "pruned":
-            raise OutcomeUnknown(str(error)) from error
-        raise
+        if error.problem_code != "pruned":
+            raise
+        # The transaction may be in an old block that the node has deleted, but used keys are kept.
+        with contextlib.suppress(MbiError):
+            if original_id := _find_original(session, decoded):
+                own_id = decoded.id.hex()
+                if original_id == own_id:
+                    return {"id": own_id, "status": "finalized", "height": None}
+                return {"id": own_id, "status": "duplicate", "original_id": original_id}
+        # A script that took this for a failure would sign the payment again, and could pay twice.
+        raise OutcomeUnknown(str(error)) from error
 
 
 def look_up(session: Session, transaction_id: str) -> Json:
@@ -550,6 +556,8 @@ def print_outcome(
     """
     summary = f"transaction {outcome['id']} {outcome['status']}"
     if outcome["status"] == "duplicate":
+        if sent is not None and not sent.transaction.operations:
+            session.output.note("its idempotency key was given up earlier, and nothing was paid")
         raise DuplicateTransaction(outcome["id"], outcome["original_id"])
     if outcome["status"] == "failed":
         raise OperationFailed(f"{summary}: {_explain_failure(session, outcome)}")
