@@ -78,6 +78,12 @@ def test_revoking_its_licence_stops_a_member_from_taking_a_new_admins_address(ch
     assert race(2) == ["licence_missing", "ok"]
 
 
+def test_a_regulator_needs_no_licence_to_take_a_new_admins_address(chain: Chain) -> None:
+    chain.expect_ok("central", RevokeLicence(None, "central", AssetClass.MEMBERSHIP))
+    chain.expect_ok("central", replace(NEW_BANK, organisation="decoy"))
+    chain.expect_failure("account_exists", "central", NEW_BANK)
+
+
 def test_registering_an_organisation_needs_the_membership_power(chain: Chain) -> None:
     chain.expect_failure("power_missing", "police", NEW_BANK)
 
