@@ -245,6 +245,14 @@ test("a node without the early blocks says where its history begins", async () =
   await page.close();
 });
 
+test("an account of the genesis is not said to have been registered on this chain", async () => {
+  const page = await openPage(`${nodeUrl}/account/${alice.address}`);
+  const text = await waitForText(page, /Sponsoring organisation/);
+  assert.match(text, /already existed when this chain began/);
+  assert.doesNotMatch(text, /registered in block 0/);
+  await page.close();
+});
+
 test("an expired transaction has a page, although its contents are null", async () => {
   const path = `/v1/transactions/${"0".repeat(64)}`;
   const json = { ...(await client.request(path)), status: "expired", code: "expired" };

@@ -69,10 +69,16 @@ export default function AccountPage({ id }) {
         <${Keys} account=${account} />
         <${Section} title="Sponsoring organisation">
           <p><a href="organisations#${account.organisation}">${data.organisation_name}</a></p>
-          <p>Account registered in <${BlockLink} height=${account.created_height} /></p>
+          <${Registration} height=${account.created_height} />
         <//>
       </aside>
     </div>`;
+}
+
+/** An export gives every account the height 0, whenever the old chain registered it. */
+function Registration({ height }) {
+  if (height === 0) return html`<p>This account already existed when this chain began.</p>`;
+  return html`<p>Account registered in <${BlockLink} height=${height} /></p>`;
 }
 
 function FreezeNotice({ account }) {
