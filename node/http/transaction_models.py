@@ -48,6 +48,7 @@ from ledger.values import (
     format_address,
     name_of,
 )
+from node.http.problems import problem_kinds
 from node.http.routing import PageRequest, ResponseModel
 from node.node import Node
 from storage.schema import Location, Topic
@@ -203,6 +204,8 @@ def find_outcome(node: Node, transaction_id: Digest) -> Outcome:
             wire = node.queries.transaction(block, location.index).wire
             decoded = decode_transaction(node.chain_id, wire, validate_keys=False)
             fields |= _explanation_fields(node, decoded, receipt)
+        elif receipt.code != OK_CODE:
+            fields["detail"] = problem_kinds()[receipt.code].title
         return Outcome(**fields)
     if node.mempool.get_by_id(transaction_id) is not None:
         return Outcome(id=transaction_id, status="pending", detail=node.readiness.reason)

@@ -15,6 +15,7 @@ from ledger.transaction import OK_CODE, DecodedTransaction, decode_transaction
 from ledger.values import Height, encode, name_of
 from node.core.clock import now_ms
 from node.http.limits.connection import CONNECTION
+from node.http.problems import problem_kinds
 from node.http.routes.submission import pruned_problem, read_transaction
 from node.http.routing import ResponseModel, post
 from node.http.transaction_models import failed_operation_index
@@ -105,9 +106,12 @@ async def simulate_transaction(node: Node, request: web.Request, body: bytes) ->
                 after=record_to_json(key, after),
             )
             changes.append(change)
+    would_succeed = receipt.code == OK_CODE
+    if not would_succeed and not detail:
+        detail = problem_kinds()[receipt.code].title
     return Simulation(
         height=height,
-        would_succeed=receipt.code == OK_CODE,
+        would_succeed=would_succeed,
         weight=transaction.weight,
         code=receipt.code,
         detail=detail or None,

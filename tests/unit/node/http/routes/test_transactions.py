@@ -29,6 +29,7 @@ from ledger.values import (
 )
 from node.core.mempool import Dropped
 from node.http import request_body
+from node.http.problems import problem_kinds
 from node.http.request_body import BODY_BYTES_MAX
 from node.http.routes import faucet
 from node.http.routes.submission import BATCH_TRANSACTIONS_MAX
@@ -64,8 +65,18 @@ def test_submission_does_not_wait_for_finality_by_default(served: Served) -> Non
 
 
 def test_failed_transaction_is_final_and_has_an_error_code(served: Served) -> None:
-    outcome = served.pay(10**15, "too much")
+    signed = served.alice.transfer("issuer/MYR", served.bob, 10**15)
+    outcome = served.submit(signed.wire)
     assert (outcome["status"], outcome["code"]) == ("failed", "insufficient_balance")
+    assert outcome["detail"] == problem_kinds()["insufficient_balance"].title
+    assert served.post("/v1/transactions/batch", [signed.wire.hex()]).document["items"] == [outcome]
+
+
+def test_simulation_describes_a_failure_that_has_no_message(served: Served) -> None:
+    signed = served.alice.transfer("issuer/MYR", served.bob, 1)
+    with patch.object(Transfer, "apply", side_effect=ZeroDivisionError):
+        response = served.post("/v1/transactions/simulate", {"tx": signed.wire.hex()}).document
+    assert response["detail"] == problem_kinds()["execution_error"].title
 
 
 def test_operations_provide_names_and_decimals_even_without_events(served: Served) -> None:
