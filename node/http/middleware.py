@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import re
+from collections.abc import Iterable
 from functools import lru_cache
 from ipaddress import ip_address
 from typing import Final, cast
@@ -180,11 +181,8 @@ def _validate_headers(node: Node, request: web.BaseRequest) -> None:
             f"requests from pages of {origin[:ECHOED_CHARACTERS_MAX]!a} are not allowed; add "
             "the site to http.allowed_origins"
         )
-    if "Idempotency-Key" in headers and request.method == "POST":
-        raise problems.BadRequest(
-            "the Idempotency-Key header would not prevent a second payment, because the key must "
-            "be signed; pass idempotency_key in the body of /v1/transactions/prepare instead"
-        )
+    if request.method == "POST":
+        _reject_idempotency_headers(headers)
     expectation = headers.get("Expect")
     if expectation and expectation.lower() != "100-continue":
         raise problems.BadRequest("the only supported value of the Expect header is 100-continue")
@@ -192,6 +190,17 @@ def _validate_headers(node: Node, request: web.BaseRequest) -> None:
         raise problems.UnsupportedMediaType(
             "compressed bodies are not supported; send the body without Content-Encoding"
         )
+
+
+def _reject_idempotency_headers(names: Iterable[str]) -> None:
+    """Reject Idempotency-Key and its variants, such as X-Idempotency-Key and Idempotence-Token."""
+    for name in names:
+        if "idempoten" in name.lower():
+            raise problems.BadRequest(
+                f"the header {name[:ECHOED_CHARACTERS_MAX]!a} would not prevent a second payment, "
+                "because the key must be signed; pass idempotency_key in the body of "
+                "/v1/transactions/prepare instead"
+            )
 
 
 def _is_allowed_origin(node: Node, request: web.BaseRequest, origin: str) -> bool:

@@ -109,6 +109,8 @@ def test_chunked_body_is_rejected_once_it_passes_the_limit(
         ("POST", "/v1/transactions?timeout=5", {}, "without wait=finalized"),
         ("POST", "/v1/transactions?wait=finalized&timeout=60", {}, "at most 30"),
         ("POST", "/v1/transactions", {"Idempotency_Key": "a"}, "idempotency_key in the body"),
+        ("POST", "/v1/transactions", {"X_Idempotency_Key": "a"}, "'X-Idempotency-Key' would not"),
+        ("POST", "/v1/transactions/batch", {"idempotencetoken": "a"}, "a second payment"),
     ],
 )
 def test_input_without_an_effect_is_rejected(
