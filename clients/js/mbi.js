@@ -233,8 +233,8 @@ const RATE_LIMIT_RETRIES = 3;
 /** By default, a node lets one client have 64 requests in progress. */
 const IN_FLIGHT_MAX = 32;
 const RETRY_AFTER_S_MAX = 10;
-/** The pause before `send` submits a transaction again, unless the node asks for another one. */
-const RESUBMIT_AFTER_MS = 500;
+/** The pause before `send` repeats a request, unless the node asks for another one. */
+const RETRY_PAUSE_MS = 500;
 /** A node rejects a transaction that expires more than ten minutes in the future. */
 const VALIDITY = integer(1, 600_000);
 /** Timers cannot wait longer than this. */
@@ -247,6 +247,20 @@ const CONCLUSIVE_CODES = ["expired", "idempotency_duplicate", "idempotency_confl
 
 const isClaim = (operation) => operation.type === "affirm_settlement" && Boolean(operation.secret);
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+
+/** Repeat a task that only reads, after each temporary error until the deadline has passed. */
+async function retryReads(deadlineMs, task) {
+  for (;;) {
+    try {
+      return await task();
+    } catch (error) {
+      const { code, status } = error;
+      const isTemporary = code === "unreachable" || status === 429 || status >= 500;
+      if (!isTemporary || performance.now() >= deadlineMs) throw error;
+      await sleep(error.retryAfterMs || RETRY_PAUSE_MS);
+    }
+  }
+}
 
 function conflictError(idempotencyKey, originalId) {
   const message =
@@ -304,8 +318,10 @@ class Slots {
 }
 
 /**
- * A client for the HTTP API of one node. It has at most 32 requests in flight, and further calls
- * wait for their turn. That wait does not count towards `timeoutMs`.
+ * A client for the HTTP API of one node. It has at most 32 requests in flight, and further requests
+ * wait in a queue. It also works on at most 32 calls of `send` at once, and the `timeoutMs` of each
+ * starts with its turn. From then on, its requests share the queue with all others, so a payment
+ * can time out or expire behind many reads.
  */
 export class Client {
   #headers;
@@ -313,7 +329,7 @@ export class Client {
   #timeoutMs;
   #schema;
   #requestSlots = new Slots();
-  /** A transaction is signed only in its turn, so that it cannot expire in the queue. */
+  /** A transaction is signed only in its turn, so that it does not age behind other payments. */
   #sendingSlots = new Slots();
 
   /**
@@ -493,6 +509,7 @@ export class Client {
    * @throws {MbiError} `idempotency_conflict` if the transaction `originalId` used the key for
    *   another request, `outcome_unknown` if the transaction `transactionId` may still take effect
    *   or may have done so, or the code with which that transaction was rejected or failed.
+   *   `unreachable` means that the node did not respond in time, and this call had no effect.
    */
   async send(key, sender, operations, options = {}, ...surplus) {
     rejectSurplus(surplus, "send(key, sender, operations, { idempotencyKey, memo })");
@@ -500,7 +517,6 @@ export class Client {
     // The caller could change its objects while this call waits, but all attempts must be the same.
     const ownOptions = { ...options };
     const ownOperations = copyData(operations);
-    operationsToWire(await this.schema(), ownOperations);
     return this.#sendingSlots.run(() => this.#send(key, sender, ownOperations, ownOptions));
   }
 
@@ -539,21 +555,30 @@ export class Client {
   async #send(key, sender, operations, { secretIsPublic, ...signingOptions }) {
     const { idempotencyKey, memo = "" } = signingOptions;
     const deadlineMs = performance.now() + this.#timeoutMs;
-    const wireOperations = operationsToWire(await this.schema(), operations);
+    const schema = await retryReads(deadlineMs, () => this.schema());
+    const wireOperations = operationsToWire(schema, operations);
     const encodedRequest = pack([wireOperations, toWire(memo, MEMO, "memo")]);
     const requestHash = hex(await taggedHash("MBI-REQUEST-v1", encodedRequest));
     const findOriginal = async () =>
       idempotencyKey ? this.#findOriginal(sender, idempotencyKey, requestHash) : null;
+    const signAfresh = async () => {
+      // Only the reads are repeated, because the error of an outside signer may be a refusal.
+      const draft = () => this.#draft(sender, operations, signingOptions);
+      const { chainId, transaction } = await retryReads(deadlineMs, draft);
+      return sign(schema, chainId, key, transaction);
+    };
 
-    let signed = await this.sign(key, sender, operations, signingOptions);
+    let signed = await signAfresh();
     if (secretIsPublic !== true && operations.some(isClaim)) {
       // The simulation blanks the secret, so it would take a true repeat for a conflict.
-      const earlier = await findOriginal();
+      const earlier = await retryReads(deadlineMs, findOriginal);
       if (earlier) return earlier;
       try {
-        await this.#checkClaims(key, sender, operations, signingOptions);
+        const checkClaims = () => this.#checkClaims(key, sender, operations, signingOptions);
+        await retryReads(deadlineMs, checkClaims);
       } catch (error) {
-        const concurrent = error.code === "idempotency_conflict" && (await findOriginal());
+        const isKeyUsed = error.code === "idempotency_conflict";
+        const concurrent = isKeyUsed && (await retryReads(deadlineMs, findOriginal));
         if (concurrent) return concurrent;
         throw error;
       }
@@ -577,8 +602,8 @@ export class Client {
         if (idempotencyKey) message += "; this does not cancel other attempts with the same key";
         throw new MbiError(code, message, { transactionId: signed.id });
       }
-      await sleep(RESUBMIT_AFTER_MS);
-      signed = await this.sign(key, sender, operations, signingOptions);
+      await sleep(RETRY_PAUSE_MS);
+      signed = await signAfresh();
     }
   }
 
@@ -674,7 +699,7 @@ export class Client {
           "look it up, or repeat the call if it has an idempotency key";
         throw new MbiError("outcome_unknown", message, { transactionId: signed.id });
       }
-      await sleep(outcome.retryAfterMs || RESUBMIT_AFTER_MS);
+      await sleep(outcome.retryAfterMs || RETRY_PAUSE_MS);
     }
   }
 }

@@ -302,7 +302,8 @@ test("a key that is given up can never pay, and a key that has paid cannot be gi
 test("a failure to give up a key is an unknown outcome, which forbids a refund", async () => {
   const unknown = { code: "outcome_unknown", message: /do not refund/ };
   await assert.rejects(client.giveUp(await newKey(), key.address, "A"), unknown);
-  await assert.rejects(new Client("http://127.0.0.1:1").giveUp(key, key.address, "A"), unknown);
+  const absent = new Client("http://127.0.0.1:1", { timeoutMs: 100 });
+  await assert.rejects(absent.giveUp(key, key.address, "A"), unknown);
 });
 
 function respondWithProblem(response, status, code) {
@@ -376,7 +377,7 @@ test("many calls at once have at most 32 requests in flight", async (context) =>
   assert.equal(mock.calls.filter((call) => call.arguments[0].endsWith("/v1/schema")).length, 1);
 });
 
-test("a payment that waits for its turn is not signed yet, so it cannot expire", async () => {
+test("a payment that waits for its turn is not signed yet", async () => {
   let [signed, ended, peak] = [0, 0, 0];
   function sign(message) {
     signed += 1;
@@ -386,6 +387,34 @@ test("a payment that waits for its turn is not signed yet, so it cannot expire",
   const send = () => client.send({ ...signer, sign }, signer.address, [payment("1")]);
   await Promise.all(Array.from({ length: 40 }, () => send().then(() => (ended += 1))));
   assert.ok(peak <= 32, `${peak} transactions were signed and unfinished`);
+});
+
+/** Return a client whose first request for each path is cut off, or handled by `fail`. */
+async function clientWithOutages(context, fail = (request) => request.socket.destroy()) {
+  const proxy = await startProxy(context, client.url);
+  const seen = new Set();
+  proxy.intercept = (request, response, pass) => {
+    if (seen.has(request.url)) return pass();
+    seen.add(request.url);
+    return fail(request, response);
+  };
+  return new Client(proxy.url);
+}
+
+test("queued calls pay once each after an outage before signing", async (context) => {
+  for (const fail of [undefined, badGateway]) {
+    const patient = await clientWithOutages(context, fail);
+    const payAll = () => Promise.all(Array.from({ length: 40 }, () => pay(patient, "1")));
+    assert.equal(await amountPaidDuring(payAll), 40n);
+  }
+});
+
+test("the checks of a claim are repeated after an outage", async (context) => {
+  const secret = randomBytes(32).toString("hex");
+  const claim = { type: "affirm_settlement", settlement: await lockFor(key, secret, 60), secret };
+  const patient = await clientWithOutages(context);
+  const receipt = await patient.send(key, key.address, [claim], { idempotencyKey: randomUUID() });
+  assert.equal(receipt.replayed, false);
 });
 
 test("a failed download of the schema is not cached", async (context) => {
@@ -414,7 +443,8 @@ test("credentials reach a proxy under a sub-path, and are never printed", async 
   };
   const printed = [inspect(authorized, { showHidden: true }), JSON.stringify(authorized)];
   for (const [code, url] of Object.entries(failures)) {
-    const call = async () => pay(new Client(url), "1");
+    const options = code === "unreachable" ? { timeoutMs: 100 } : {};
+    const call = async () => pay(new Client(url, options), "1");
     const error = await call().then(assert.fail, (caught) => caught);
     assert.equal(error.code, code);
     printed.push(inspect(error));

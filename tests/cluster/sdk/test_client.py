@@ -275,6 +275,13 @@ def test_transactions_that_expire_on_arrival_are_not_signed_forever(
     assert len(proxy.bodies(BATCH)) == 2
 
 
+def test_reads_before_signing_are_retried(net: Devnet, proxy: Proxy, payee: str) -> None:
+    for path in ("/v1/status", "/v1/parameters", f"/v1/assets/{MYR}"):
+        proxy.once(path, lose_response)
+    mbi.Client(proxy.url).account(net.key("alice")).pay(payee, "1", MYR)
+    assert net.client.balance(payee, MYR) == 1
+
+
 def test_slow_clock_is_named(
     net: Devnet, connect: Connect, proxy: Proxy, payee: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
