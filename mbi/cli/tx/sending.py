@@ -520,15 +520,15 @@ def _wait_for_window(session: Session, decoded: DecodedTransaction, *, may_wait:
     if now_ms >= opens_ms:
         return
     opening = f"the transaction's window opens at {relative_time_text(opens_ms, now_ms)}"
+    clock_advice = "if it was signed without --at, check the clock of the machine that signed it"
     if not may_wait:
-        raise UsageError(
-            f"{opening}; submit it then, or add --wait; if it was signed without --at, check the "
-            "clock of the machine that signed it"
-        )
+        raise UsageError(f"{opening}; submit it then, or add --wait; {clock_advice}")
     timeout_s = session.wait_timeout_s(default_s=float("inf"))
     if opens_ms - now_ms > 1000 * timeout_s:
-        raise UsageError(f"{opening}, which is after --timeout, so it was not submitted")
-    session.output.note(f"{opening}; waiting until then", "yellow")
+        raise UsageError(
+            f"{opening}, which is after --timeout, so it was not submitted; {clock_advice}"
+        )
+    session.output.note(f"{opening}; waiting until then; {clock_advice}", "yellow")
     while (remaining_ms := opens_ms + WINDOW_MARGIN_MS - now_ms) > 0:
         pause_s = min(remaining_ms / 1000, CLOCK_POLL_INTERVAL_S)
         time.sleep(pause_s)
