@@ -23,8 +23,9 @@ from mbi.testing import Devnet
 from tests.cluster.cluster import Cluster
 from tests.cluster.programs import run
 from tests.cluster.sdk.conftest import MYR, new_key, register, registration
-from tests.cluster.sdk.proxy import BATCH, Incoming, Proxy, Reply, Rule, proxy_for
+from tests.cluster.sdk.proxy import BATCH, Incoming, Proxy, Reply, Rule, lose_response, proxy_for
 from tests.cluster.waiting import DEADLINE_S, wait_until
+from tests.unit.mbi.commands import mbi_json
 
 ROOT: Final = Path(__file__).parents[3]
 EXAMPLES: Final = ROOT / "examples"
@@ -66,6 +67,34 @@ def test_devnet_moves_on_if_its_ports_are_taken_after_the_probe(
         assert second.urls != net.urls
         assert second.client.chain_id() == second.network.chain_id
     assert not second.network.accounts_directory.exists()
+
+
+def test_payment_without_the_sdk_is_made_once(
+    net: Devnet, proxy: Proxy, payee: str, user: None, tmp_path: Path
+) -> None:
+    """The payer's key is created and registered as the API guide describes."""
+    key = mbi_json(f"keys new dana --unencrypted --key-dir {tmp_path}")
+    net.client.post("/dev/faucet", {"public_key": key["public_key"], "amount": "10000"})
+
+    def pay(amount: str, idempotency_key: str, to: str = payee) -> tuple[int, str]:
+        arguments = (proxy.url, str(tmp_path / "dana.pem"), to, amount, idempotency_key)
+        done = run(sys.executable, str(EXAMPLES / "pay.py"), *arguments)
+        return done.returncode, done.stdout + done.stderr
+
+    def assert_refused(reason: str, result: tuple[int, str]) -> None:
+        assert result[0] == 1
+        assert re.search(reason, result[1], re.S), result[1]
+
+    assert_refused("insufficient_balance.*may still pay", pay("10001", "a"))
+    assert pay("100", "a")[1].startswith("paid in ")
+    assert_refused("idempotency_conflict", pay("101", "a"))
+    proxy.once("/v1/transactions", lose_response)
+    assert_refused("may have paid", pay("200", "b"))
+    wait_until("the unanswered payment", lambda: net.client.balance(payee, MYR) == 3)
+    assert pay("200", "b")[1].startswith("paid earlier in ")
+    assert_refused("must not be empty", pay("100", ""))
+    assert_refused("not an address", pay("100", "c", payee[:-1] + "qp"[payee.endswith("q")]))
+    assert net.client.balance(payee, MYR) == 3
 
 
 # --- The guide's refund ---------------------------------------------------------------------------
