@@ -75,10 +75,6 @@ func (b *bank) CheckTx(_ context.Context, r *abci.RequestCheckTx) (*abci.Respons
 	if !payable {
 		return &abci.ResponseCheckTx{Code: codeRejected}, nil
 	}
-	// Skipping verification only shows the best case: one forgery would invalidate every proposal.
-	if *wholeBlocks {
-		return &abci.ResponseCheckTx{}, nil
-	}
 	if !ed25519.PubKey(r.Tx[:32]).VerifySignature(r.Tx[:80], r.Tx[80:]) {
 		return &abci.ResponseCheckTx{Code: codeRejected}, nil
 	}

@@ -52,9 +52,11 @@ func cometConfig(node int) *config.Config {
 	c.Mempool.Size = 30_000
 	c.Mempool.CacheSize = 200_000
 	c.Mempool.Recheck = false
+	c.Mempool.Broadcast = *gossip
 	c.Consensus.TimeoutCommit = 50 * time.Millisecond
 	c.Consensus.PeerGossipSleepDuration = 10 * time.Millisecond
-	c.Consensus.CreateEmptyBlocks = false
+	// Without gossip, a leader that has no transfers must still propose, or no other node gets a turn.
+	c.Consensus.CreateEmptyBlocks = !*gossip
 	c.TxIndex.Indexer = "kv" // Keep the default, because the MBI node also indexes transactions.
 	return c
 }
@@ -80,8 +82,8 @@ func (c comet) start() (pids []int) {
 	}
 	for node := range *validators {
 		check(genesis.SaveAs(cometConfig(node).GenesisFile()))
-		command := spawn("./peers cometbft-node -port %d -whole-blocks=%t %d %s",
-			*firstPort, *wholeBlocks, node, strings.Join(addresses, " "))
+		command := spawn("./peers cometbft-node -port %d -gossip=%t %d %s",
+			*firstPort, *gossip, node, strings.Join(addresses, " "))
 		pids = append(pids, command.Process.Pid)
 	}
 	for node := range *validators {

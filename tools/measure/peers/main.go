@@ -25,13 +25,13 @@ const (
 )
 
 var (
-	validators  = flag.Int("validators", 4, "number of nodes")
-	closed      = flag.Int("closed", 4000, "transfers in flight")
-	batch       = flag.Int("batch", 250, "transfers in a request")
-	duration    = flag.Float64("duration", 60, "seconds of load")
-	total       = flag.Int("total", 0, "transfers signed beforehand (default: enough for -duration)")
-	firstPort   = flag.Int("port", 31000, "the first port")
-	wholeBlocks = flag.Bool("whole-blocks", false, "CometBFT checks a block as one batch")
+	validators = flag.Int("validators", 4, "number of nodes")
+	closed     = flag.Int("closed", 4000, "transfers in flight")
+	batch      = flag.Int("batch", 250, "transfers in a request")
+	duration   = flag.Float64("duration", 60, "seconds of load")
+	total      = flag.Int("total", 0, "transfers signed beforehand (default: enough for -duration)")
+	firstPort  = flag.Int("port", 31000, "the first port")
+	gossip     = flag.Bool("gossip", true, "nodes relay pending transfers to each other")
 
 	client = http.Client{Timeout: waitTimeout, Transport: &http.Transport{MaxIdleConnsPerHost: 64}}
 )
