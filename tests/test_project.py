@@ -117,6 +117,7 @@ def test_image_and_compose_file_carry_the_version_of_the_package() -> None:
     version = PROJECT["version"]
     compose = (ROOT / "docker-compose.yml").read_text()
     assert f'image.version="{version}"' in (ROOT / "Dockerfile").read_text()
+    assert f" mbi-node:{version}\n" in (ROOT / "deploy/systemd/mbi-container.service").read_text()
     assert re.findall(r"^  image: (.*)$", compose, re.MULTILINE) == [
         f"${{MBI_IMAGE:-mbi-node:{version}}}"
     ]

@@ -1,7 +1,8 @@
-"""The systemd unit in ``deploy/systemd``."""
+"""The systemd units in ``deploy/systemd``."""
 
 from __future__ import annotations
 
+import re
 import shutil
 import subprocess
 import sys
@@ -11,21 +12,25 @@ import pytest
 
 from node.process.run import EXIT_NEEDS_OPERATOR
 
-UNIT = Path(__file__).parents[3] / "deploy" / "systemd" / "mbi-node.service"
+UNITS = Path(__file__).parents[3] / "deploy" / "systemd"
 
 
-def test_a_failure_that_needs_an_operator_is_not_restarted() -> None:
-    lines = UNIT.read_text().splitlines()
-    assert "Restart=on-failure" in lines
+@pytest.mark.parametrize(
+    ("name", "policy"), [("mbi-node.service", "on-failure"), ("mbi-container.service", "always")]
+)
+def test_a_failure_that_needs_an_operator_is_not_restarted(name: str, policy: str) -> None:
+    lines = (UNITS / name).read_text().splitlines()
+    assert f"Restart={policy}" in lines
     assert f"RestartPreventExitStatus={EXIT_NEEDS_OPERATOR}" in lines
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="needs systemd-analyze")
-def test_systemd_accepts_every_line_of_the_unit(tmp_path: Path) -> None:
+@pytest.mark.parametrize("name", ["mbi-node.service", "mbi-container.service"])
+def test_systemd_accepts_every_line_of_the_unit(name: str, tmp_path: Path) -> None:
     # The check requires that the programs exist.
-    text = UNIT.read_text().replace("/opt/mbi/.venv/bin/mbi", sys.executable)
-    copy = tmp_path / UNIT.name
-    copy.write_text(text.replace("/bin/kill", sys.executable))
+    programs = "/opt/mbi/.venv/bin/mbi|/bin/kill|/usr/bin/docker"
+    copy = tmp_path / name
+    copy.write_text(re.sub(programs, sys.executable, (UNITS / name).read_text()))
     done = subprocess.run(["systemd-analyze", "verify", copy], capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
-    assert UNIT.name not in done.stderr
+    assert name not in done.stderr
