@@ -37,7 +37,8 @@ x-hardened: &hardened
 
 x-node: &node
   <<: *hardened
-  # Exit code 2 means that a restart cannot help. Docker cannot tell exit codes apart, so the attempts are limited.
+  # Docker also restarts after exit code 2, when a restart cannot help, so the attempts are limited. After a reboot,
+  # `docker compose up -d` brings the nodes back. Do not use this policy in production; see docs/operating.md.
   restart: on-failure:5
   # A node normally stops within five seconds.
   stop_grace_period: 15s
