@@ -5,7 +5,7 @@
 //
 // A sentence says that somebody acted only if the receipt proves it. Agencies and regulators come
 // from the ids in an event, never from an address, which can later belong to another organisation.
-import { html } from "./vendor/preact-htm.js";
+import { html, useErrorBoundary } from "./vendor/preact-htm.js";
 import { Account, Amount, AssetLink, Organisations, Quote } from "./components.js";
 import { formatClass, formatCount, isTitle } from "./format.js";
 
@@ -53,6 +53,19 @@ function listTransfers(transfers, describe) {
     if (index === 0) return phrase;
     return [index === phrases.length - 1 ? "and" : ",", ...phrase];
   });
+}
+
+/** Describe an operation or event that has no wording here by its name and its non-null fields. */
+function nameAndFields({ type, ...fields }, { parties }) {
+  function describeValue(name, value) {
+    if (name === "amount" && fields.asset) return amount(fields);
+    if (typeof value === "object") return quote(JSON.stringify(value));
+    return Object.hasOwn(parties, value) ? account(value) : quote(String(value));
+  }
+  const phrases = Object.entries(fields)
+    .filter(([, value]) => value !== null)
+    .flatMap(([name, value], index) => [index === 0 ? "with" : ",", name, describeValue(name, value)]);
+  return [type, ...phrases];
 }
 
 // --- Transactions that succeeded -----------------------------------------------------------------
@@ -386,6 +399,13 @@ const OPERATION_PHRASES = {
   revoke_document: () => ["revoke the attestation of a document"],
 };
 
+function describeOperation(operation, transaction) {
+  const describe = OPERATION_PHRASES[operation.type];
+  if (describe) return describe(operation);
+  const { source, ...ownFields } = operation; // The sentence names the source at its end.
+  return ["perform", ...nameAndFields(ownFields, transaction)];
+}
+
 /** The words before such a phrase, by transaction status. Any other status gets "could not". */
 const AUXILIARY_VERBS = { pending: "is waiting to", finalized: "did" };
 
@@ -403,7 +423,7 @@ function describeRequest(transaction) {
   const key = html`the idempotency key ${quote(transaction.idempotency_key)}`;
   if (!operation && status === "finalized") return [subject, "gave up", key];
 
-  const phrase = operation ? OPERATION_PHRASES[operation.type](operation) : ["give up", key];
+  const phrase = operation ? describeOperation(operation, transaction) : ["give up", key];
   const source = actorOf(operation, transaction);
   if (source !== sender)
     phrase.push(isProven(source, transaction) ? "on behalf of" : "in the name of", account(source));
@@ -467,8 +487,22 @@ function describeOtherOperations(event, transaction) {
  * also has transactions that it only sent, such as failed ones, which are summarized as a whole.
  */
 export function Sentence({ transaction, isRow = false, pageSubject = null }) {
-  const context = { ...transaction, pageSubject };
   const href = isRow ? `tx/${transaction.id}` : null;
+  const placeholder = renderSentence(["This transaction", "could not be summarized"], transaction, href);
+  // The key discards an earlier error when the transaction or its outcome changes.
+  return html`<${ErrorBoundary} key="${transaction.id} ${transaction.status}" placeholder=${placeholder}>
+    <${Summary} transaction=${transaction} href=${href} pageSubject=${pageSubject} />
+  <//>`;
+}
+
+/** Show `placeholder` if the children throw an error, which would otherwise blank the whole page. */
+function ErrorBoundary({ placeholder, children }) {
+  const [error] = useErrorBoundary((cause) => console.error(cause));
+  return error ? placeholder : children;
+}
+
+function Summary({ transaction, href, pageSubject }) {
+  const context = { ...transaction, pageSubject };
   const ownEvents = transaction.events.filter(
     (event) => concerns(event, pageSubject) || isEncumbranceBy(event, pageSubject, transaction),
   );
@@ -483,7 +517,11 @@ export function Sentence({ transaction, isRow = false, pageSubject = null }) {
   ];
 }
 
-const describeEvent = (event, transaction) => EVENT_SENTENCES[event.type](event, transaction);
+function describeEvent(event, transaction) {
+  const describe = EVENT_SENTENCES[event.type];
+  if (describe) return describe(event, transaction);
+  return ["The ledger", "recorded", ...nameAndFields(event, transaction)];
+}
 
 function summarizeWhole(transaction) {
   const event = mainEvent(transaction);
@@ -524,7 +562,7 @@ function summarizeEvents(events, transaction) {
 /** Return the event whose sentence covers `event`. One step of a settlement has many events. */
 function leadingEvent(event, transaction) {
   if (event.type === "title_discharged") return saleOf(event.asset, transaction) ?? event;
-  if (!event.settlement) return event;
+  if (!event.settlement || !(event.type in EVENT_SENTENCES)) return event;
 
   const ofType = (type) => eventsLike({ type, settlement: event.settlement }, transaction);
   const [start] = [...ofType("hold_ordered"), ...ofType("leg_proposed")];

@@ -76,13 +76,47 @@ function summarize(events, operation = "propose_settlement", overrides = {}) {
 }
 
 test("every event type has its sentence", async () => {
-  for (const type of Object.keys(schema.events))
-    assert.equal(await summarize([example("events", type)], OPERATIONS[type]), SENTENCES[type]);
+  for (const type of Object.keys(schema.events)) {
+    const sentence = await summarize([example("events", type)], OPERATIONS[type]);
+    const advice = `add ${type} to EVENT_SENTENCES in node/explorer/sentences.js`;
+    assert.doesNotMatch(sentence, /^The ledger recorded/, advice);
+    assert.ok(type in SENTENCES, `add ${type}: "${sentence}" to SENTENCES in tests/web/sentences.test.js`);
+    assert.equal(sentence, SENTENCES[type]);
+  }
 });
 
 test("every operation has a sentence when it fails", async () => {
-  for (const type of Object.keys(schema.operations))
-    assert.match(await summarize([], type), /^sender could not (?!.*undefined).* in the name of source$/);
+  for (const type of Object.keys(schema.operations)) {
+    const sentence = await summarize([], type);
+    const advice = `add ${type} to OPERATION_PHRASES in node/explorer/sentences.js`;
+    assert.ok(!sentence.includes(`perform ${type}`), advice);
+    assert.match(sentence, /^sender could not (?!.*undefined).* in the name of source$/);
+  }
+});
+
+test("an operation or event without wording is shown by its name and fields", async () => {
+  const fields = { text: "Hi", unset: null, sizes: [1, 2], asset: "bank/MYR", amount: "700" };
+  const words = "with text “Hi”, sizes “[1,2]”, asset “bank/MYR”, amount 7.00 bank/MYR";
+  const operations = [{ type: "do_new", source: null, ...fields }];
+  assert.equal(await summarize([], undefined, { operations }), `sender could not perform do_new ${words}`);
+  assert.equal(await summarize([{ type: "new_done", ...fields }]), `The ledger recorded new_done ${words}`);
+});
+
+test("a row that cannot be summarized keeps its link, and the other rows are shown", async () => {
+  await page.evaluate(async () => {
+    const { html, render } = await import("/explorer/vendor/preact-htm.js");
+    const { TransactionList } = await import("/explorer/lists.js");
+    const row = (id, operation) => ({
+      ...{ id, status: "failed", time_ms: 0, sender: "a", proven_accounts: ["a"] },
+      ...{ parties: { a: { name: "alice" } }, events: [], operations: [operation] },
+    });
+    const transactions = [row("01", { type: "burn" }), row("02", { type: "set_keys" })];
+    const list = document.documentElement.appendChild(document.createElement("aside"));
+    list.id = "rows";
+    render(html`<${TransactionList} transactions=${transactions} />`, list);
+  });
+  await page.locator('#rows a[href="tx/01"]', { hasText: "could not be summarized" }).waitFor();
+  assert.match(await page.locator("#rows").textContent(), /alice could not replace the account's keys/);
 });
 
 test("a failure names as actors only the accounts that it proves", async () => {

@@ -279,7 +279,7 @@ const AGENCY_LABELS = {
 function agencyRows(transaction) {
   const acts = transaction.events.filter((event) => event.agencies?.length > 0);
   return acts.flatMap((event) => {
-    const label = AGENCY_LABELS[event.type](event, transaction);
+    const label = AGENCY_LABELS[event.type]?.(event, transaction) ?? "Agencies";
     const sponsor = event.sponsor_organisation;
     return [
       [label, namedOrganisations(event.agencies, transaction)],
