@@ -16,8 +16,9 @@ from typing import Any, Final, NamedTuple
 import click
 
 from ledger.instruments.organisations import Licence
+from ledger.json_codec import field_types
 from ledger.registry import COLLECTIONS
-from ledger.values import grouped_units_text, time_text
+from ledger.values import Address, grouped_units_text, time_text
 from mbi.cli.common.attribution import UNPROVEN_SENDER, describe_agencies, has_given_up_key
 from mbi.cli.common.base import (
     KEY_OPTIONS,
@@ -272,6 +273,9 @@ def make_record_group(kind: str) -> click.Group:
     path = f"/v1/{collection.name}"
     is_account = kind == "account"
     is_settlement = collection.name == "settlements"
+    record_type = COLLECTIONS[collection.name]
+    types = {**dict(record_type.key_only_fields), **field_types(record_type)}
+    takes_address = is_account or types.get(entry.lookup_field) is Address
     extra_commands = {
         "account": [new_account, account_history, account_statement, account_balances],
         "asset": [asset_holders],
@@ -290,7 +294,6 @@ def make_record_group(kind: str) -> click.Group:
 
     def print_record(session: Session, record: Json) -> None:
         if not session.output.is_json:
-            record_type = COLLECTIONS[collection.name]
             if is_settlement:
                 record = _settlement_row(record)
             fields = describe_fields(session.view, record_type, record)
@@ -309,13 +312,15 @@ def make_record_group(kind: str) -> click.Group:
 
     @group.command(
         "show",
-        params=[ALLOW_STALE_OPTION, *(KEY_OPTIONS if is_account else ())],
+        params=[ALLOW_STALE_OPTION, *(KEY_OPTIONS if takes_address else ())],
         # Click does not rewrap a paragraph that starts with \b.
         help=f"{show_summary}\n\nExits with code 1 if there is none.\n\n"
         f"\b\nExample:\n  mbi {kind} show {entry.example}",
     )
     @click.argument("identifier", metavar=entry.lookup_field.upper())
     def show_record(session: Session, identifier: str) -> None:
+        if takes_address:
+            identifier = session.resolve_address(identifier)
         if entry.lookup_field != "id":
             require_current(session)
             # The API looks up records only by id, so search the whole list.
@@ -360,11 +365,8 @@ def _settlement_row(settlement: Json) -> Json:
 def _resolve_id(session: Session, path: str, text: str) -> str:
     """Return the full id of the record that the user's input names.
 
-    The input is an id, the name of one of the user's key files (for an account), or a shortened
-    hash that was copied from a table together with its ellipsis.
+    The input is an id, or a shortened hash that was copied from a table together with its ellipsis.
     """
-    if path == "/v1/accounts":
-        return session.resolve_address(text)
     if path == "/v1/assets":
         return require_asset_id(text)
     if text.endswith(ELLIPSIS):

@@ -24,7 +24,8 @@ class RecordCommand(NamedTuple):
 
     summary: str
     lookup_field: str
-    """Field of the record that ``show`` takes as its argument."""
+    """Field of the record that ``show`` takes as its argument. A key's name can stand for an
+    address."""
     example: str
     """Example value of that field, for the help text."""
 
