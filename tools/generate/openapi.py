@@ -91,11 +91,11 @@ RESOURCES: Final = {
     "Validators": ("consensus", "validators", "epochs", "parameters", "evidence"),
     "Development networks": ("dev",),
     "This API": ("openapi.json", "schema", "problems"),
-    "This node": (),
+    "This node": ("status", "stats", "peers", "snapshot", "healthz", "readyz", "metrics"),
 }
 """The groups of routes, in the order of the API reference. Each becomes a tag. A route belongs to
-the group that lists the first segment of its path after ``/v1``, or to ``_DEFAULT_RESOURCE``."""
-_DEFAULT_RESOURCE: Final = "This node"
+the group that lists the first segment of its path after ``/v1``. A segment that is not listed
+gets a group of its own, after these."""
 
 PAGE_PARAMETERS: Final = {
     "limit": (
@@ -189,6 +189,7 @@ def openapi_document() -> Schema:
         path = re.sub(r":[^}]*", "", route.path)  # Turns aiohttp's "{id:.+}" into "{id}".
         example = examples.get(route.function.__name__)
         paths.setdefault(path, {})[route.method.lower()] = _operation(route, schemas, example)
+    tags = dict.fromkeys([*RESOURCES, *map(_resource_of, paths)])
     return {
         "openapi": "3.1.0",
         "info": {
@@ -199,7 +200,7 @@ def openapi_document() -> Schema:
         },
         # The URL is relative to this document, so it includes the path prefix of a proxy.
         "servers": [{"url": "."}],
-        "tags": [{"name": name} for name in RESOURCES],
+        "tags": [{"name": name} for name in tags],
         "paths": paths,
         "components": {"schemas": dict(sorted(schemas.components.items()))},
     }
@@ -209,7 +210,7 @@ def _resource_of(path: str) -> str:
     """Return the name of the resource to which a route's path belongs."""
     segment = path.removeprefix("/v1").split("/")[1]
     matches = (name for name, segments in RESOURCES.items() if segment in segments)
-    return next(matches, _DEFAULT_RESOURCE)
+    return next(matches, segment.replace("-", " ").capitalize())
 
 
 def _operation(route: Route, schemas: SchemaBuilder, example: Any) -> Schema:
@@ -274,7 +275,10 @@ def _structs_in(annotation: Any) -> Iterator[type[Struct]]:
 
 def _request_content(route: Route, schemas: SchemaBuilder) -> Schema:
     body_type = _body_type(route)
-    example = REQUEST_EXAMPLES[route.function.__name__]
+    name = route.function.__name__
+    if name not in REQUEST_EXAMPLES:
+        raise LookupError(f"add a body for {name} to REQUEST_EXAMPLES in {__file__}")
+    example = REQUEST_EXAMPLES[name]
     content: Schema = {JSON_TYPE: {"schema": schemas.schema_for(body_type), "example": example}}
     if body_type in (
         SignedTransaction,
