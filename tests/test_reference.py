@@ -34,6 +34,11 @@ def _name(file: Path) -> str:
     return file.relative_to(ROOT).as_posix()
 
 
+def _text(file: Path) -> str:
+    """Return a file's text without the example operation, which exists only in test_recipe.py."""
+    return re.sub(r"### Try it\n.*?### Merge it\n", "", file.read_text(), flags=re.DOTALL)
+
+
 def _commands(command: click.Command, name: str) -> Iterator[tuple[str, frozenset[str]]]:
     """Yield the name and the long options of each command below this one."""
     if isinstance(command, click.Group):
@@ -59,7 +64,7 @@ def test_methods_of_routes_in_documents_exist(page: Path) -> None:
 
 def _examples(page: Path) -> Iterator[list[str]]:
     """Yield the words after `mbi` of each command line in the code blocks of a page."""
-    text = re.sub(r"\\\n\s*", " ", page.read_text())
+    text = re.sub(r"\\\n\s*", " ", _text(page))
     for line in text.splitlines():
         found = re.match(r"\s*(?:\.venv/bin/|docker compose run --rm (?:-T )?)?(mbi [a-z].*)", line)
         if found and (line.startswith(("    ", ".venv", "docker")) or line == found[1]):
@@ -93,7 +98,7 @@ def test_files_and_decision_records_named_in_documents_and_code_exist() -> None:
     path = re.compile(rf"(?<![\w/.-])(?:{folders})/[\w./-]*\w\.(?:py|md|rs|js|ya?ml)\b")
     decisions = {int(file.name[:4]) for file in (DOCS / "adr").glob("0*.md")}
     for file in (*PAGES, *SOURCES):
-        text = file.read_text()
+        text = _text(file)
         assert [name for name in path.findall(text) if not (ROOT / name).exists()] == [], file
         assert {int(number) for number in re.findall(r"\bADR (\d+)", text)} <= decisions, file
 
@@ -111,7 +116,11 @@ def test_reading_list_names_definitions_that_are_in_their_files() -> None:
 @pytest.mark.parametrize("page", PAGES, ids=_name)
 def test_constants_and_routes_in_documents_exist(page: Path) -> None:
     text = page.read_text()
-    assert set(re.findall(r"`([A-Z]+(?:_[A-Z]+)+)`", text)) <= WORDS
+    unknown = set(re.findall(r"`([A-Z]+(?:_[A-Z]+)+)`", text)) - WORDS
+    if page.name == "CONTRIBUTING.md":  # It also names the constants of tests.
+        for file in (ROOT / "tests" / "unit").rglob("*.py"):
+            unknown -= set(re.findall(r"^\w+", file.read_text(), re.MULTILINE))
+    assert not unknown
     routes = [re.sub(r"{[^}]*}", "[^/]+", route.path) for route in ROUTES]
     named = re.findall(r"(?:`|NODE|:26101)(/(?:v1|dev)/[\w/{}]+)", text)
     assert [path for path in named if not any(re.fullmatch(route, path) for route in routes)] == []

@@ -254,7 +254,9 @@ def operation_weight(operation: dict[str, Any]) -> int:
         "attest_document": 65,
         "revoke_document": 35,
     }
-    return weights[operation["type"]]
+    name = operation["type"]
+    assert name in weights, f"add {name} to `weights` in tests/support/independent.py"
+    return weights[name]
 
 
 # --- Section 6: trees ---------------------------------------------------------------------------

@@ -152,14 +152,17 @@ def example_paragraph(command: str, operation_type: type[Operation], last_option
 
 
 def _example_value(operation_type: type[Operation], option: OptionField) -> str:
+    """Return an option's quoted example value, or its placeholder if it has no example yet."""
     values = EXAMPLE_VALUES | OPERATION_EXAMPLE_VALUES.get(name_of(operation_type), {})
-    return shlex.quote(values[option.name])
+    placeholder, _ = _describe_format(option.field.type)
+    return shlex.quote(values.get(option.name, placeholder))
 
 
 def _describe_option(operation_type: type[Operation], option: OptionField) -> str:
     """Return an option's help text: the field's docstring, the accepted format and an example."""
-    properties = _api_schemas()[option.owner.__name__]["properties"]
-    meaning = properties[option.field.name]["description"].replace("``", "`")
+    # A new field has no description until `python -m tools.generate` has run.
+    properties = _api_schemas().get(option.owner.__name__, {}).get("properties", {})
+    meaning = properties.get(option.field.name, {}).get("description", "").replace("``", "`")
     # The docstrings describe the JSON form, so reword them for the command line. There, null is an
     # omitted option, true and false are yes and no, and amounts are decimals, not minor units.
     meaning = meaning.replace(", in minor units", "").replace("True to", "Yes to")

@@ -101,8 +101,8 @@ def test_an_event_declares_all_its_accounts_and_objects(event_type: type[Event])
     types = field_types(event_type)
     addresses = [name for name in types if types[name] in (Address, Address | None)]
     objects = [name for name in types if name in ("asset", "organisation", "settlement")]
-    assert list(event_type.account_fields) == addresses
-    assert list(event_type.object_fields) == objects
+    assert list(event_type.account_fields) == addresses, f"declare account_fields in {event_type}"
+    assert list(event_type.object_fields) == objects, f"declare object_fields in {event_type}"
 
 
 @pytest.mark.parametrize("operation_type", OPERATIONS.values())

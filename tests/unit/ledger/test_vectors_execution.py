@@ -59,12 +59,16 @@ def test_the_first_chain_executes_every_operation_and_reaches_every_receipt_code
         emitted.update(map(type, receipt.events))
         if receipt.code == "ok":
             executed.update(map(type, decoded.transaction.operations))
-    assert executed == set(OPERATIONS.values())
-    assert emitted == set(EVENT_NAMES)
+    advice = (
+        "add a case for each new operation, event and error to tools/generate/chains/tour.py, "
+        "and run: python -m tools.generate"
+    )
+    assert executed == set(OPERATIONS.values()), advice
+    assert emitted == set(EVENT_NAMES), advice
     expected = {"ok", *(error.code for error in tables.errors(ExecutionError))}
     expected.add("weak_public_key")  # The keys of a joining validator are checked in execution.
     expected.remove("execution_error")  # Only a bug in the node can cause it.
-    assert codes == expected
+    assert codes == expected, advice
 
 
 def test_the_vectors_have_every_act_of_enforcement_with_each_number_of_agencies() -> None:

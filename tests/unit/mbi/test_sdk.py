@@ -56,7 +56,8 @@ def sdk_value(value: Any, document: Any, annotation: str = "") -> Any:
 
 
 def test_every_operation_converts_to_the_ledger_type() -> None:
-    assert {type(operation) for operation in vectors.OPERATIONS} == set(OPERATIONS.values())
+    missing = set(OPERATIONS.values()) - {type(operation) for operation in vectors.OPERATIONS}
+    assert not missing, "add an example to the end of OPERATIONS in tools/generate/vectors.py"
     for operation in vectors.OPERATIONS:
         request = mbi.Request(sdk_value(operation, operation_to_json(operation)))
         assert ledger_operations(request, {}) == [operation]

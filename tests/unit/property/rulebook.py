@@ -110,6 +110,7 @@ class Rulebook:
                     kind, field = FIRST_CHECKS[name]
                     self.find(kind, getattr(operation, field))
                 require(self.has_signed(self.actor), "insufficient_signatures")
+                assert hasattr(self, name), f"add a method {name} to Rulebook in {__file__}"
                 getattr(self, name)(operation)
         except PermissionError as rejection:
             self.state = before

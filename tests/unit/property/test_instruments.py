@@ -408,6 +408,8 @@ class Player:
         values = self.values(names)
         overrides = GENERATOR_OVERRIDES.get(operation_name(kind), {})
         values |= {name: values[other] for name, other in overrides.items()}
+        missing = set(kind.__struct_fields__) - values.keys() - FIXED_CHOICES.keys()
+        assert not missing, f"add values for {missing} to FIXED_CHOICES in {__file__}"
         operation = kind(
             **{
                 name: values[name]() if name in values else self.choice(FIXED_CHOICES[name])

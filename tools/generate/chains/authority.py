@@ -67,7 +67,12 @@ def _every_operation(script: Script) -> None:
         ("bank", admin, make.revoke("bank"), []),
         ("bob", admin, SetKeys(None, (key_weight("bob"),), 1, 1), []),
     ]
-    assert {type(row[2]) for row in rows} == set(OPERATIONS.values())
+    covered = {type(row[2]) for row in rows}
+    missing = [name for name, kind in OPERATIONS.items() if kind not in covered]
+    assert not missing, (
+        f"add a row in which {', '.join(missing)} succeeds to `rows` in _every_operation, "
+        "in tools/generate/chains/authority.py"
+    )
     for actor, threshold, operation, others in rows:
         name = name_of(type(operation))
         relayed = by(actor, operation)

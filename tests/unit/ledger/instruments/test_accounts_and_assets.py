@@ -133,7 +133,8 @@ def test_malformed_asset_ids_and_names_are_rejected_without_state(chain: Chain, 
 
 def test_operation_tags_are_consecutive() -> None:
     tags = [kind.__struct_config__.tag for kind in OPERATIONS.values()]
-    assert tags == list(range(1, len(tags) + 1))
+    advice = "give the new operation in ledger/instruments/ the next free tag"
+    assert tags == list(range(1, len(tags) + 1)), advice
 
 
 # --- Required signatures --------------------------------------------------------------------------
