@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import subprocess
 import tempfile
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
@@ -14,7 +15,7 @@ from mbi.errors import UsageError
 from mbi.localnet.builder import build_network
 from mbi.localnet.genesis import ISSUER
 from mbi.localnet.network import NodeEntry, require_free_ports
-from mbi.localnet.processes import READY_TIMEOUT_S, run_nodes
+from mbi.localnet.processes import READY_TIMEOUT_S, describe_exit, log_tail, run_nodes
 from mbi.sdk.client import Client
 from mbi.sdk.keys import Key
 from mbi.sdk.urls import NodeUrl, parse_node_url
@@ -39,10 +40,27 @@ class Target:
     """The asset that the benchmark transfers."""
     nodes: tuple[NodeEntry, ...] = ()
     """The nodes of a temporary network, in the order of ``urls``. Empty for an existing network."""
+    processes: Mapping[str, subprocess.Popen[bytes]] = field(default_factory=dict)
+    """The process of each of ``nodes``, by the node's name."""
 
     def node_name(self, url: NodeUrl) -> str:
         """Return the name of a node in a temporary network, and otherwise its URL."""
         return self.nodes[self.urls.index(url)].name if self.nodes else url.base
+
+    def describe_exits(self) -> list[str]:
+        """Return the exit code and the last log line of each temporary node that has exited.
+
+        The logs are deleted with the network, so the user cannot look up the cause afterwards.
+        """
+        descriptions = []
+        for node in self.nodes:
+            return_code = self.processes[node.name].poll()
+            if return_code is None:
+                continue
+            event = describe_exit(return_code)
+            last_line = "".join(log_tail(node.log_path, lines=1))
+            descriptions.append(f"{node.name} {event}; last line of its log: {last_line or 'none'}")
+        return descriptions
 
 
 def connect(url: NodeUrl) -> Client:
@@ -103,6 +121,7 @@ def temporary_network(
         issuer = next(account for account in network.accounts if account.name == ISSUER)
         # The nodes share this machine's cores, so a larger network takes longer to start.
         timeout_s = READY_TIMEOUT_S + START_S_PER_NODE * len(network.nodes)
-        with run_nodes(network.nodes, timeout_s, on_progress):
+        with run_nodes(network.nodes, timeout_s, on_progress) as processes:
             target = query_target([node.http for node in network.nodes], asset)
-            yield replace(target, nodes=network.nodes), Key(bytes.fromhex(issuer.private_key))
+            target = replace(target, nodes=network.nodes, processes=processes)
+            yield target, Key(bytes.fromhex(issuer.private_key))

@@ -628,10 +628,8 @@ def _report_exits_forever(
     while True:
         exited = [name for name, child in children.items() if child.poll() is not None]
         for name in exited:
-            code = children.pop(name).returncode
-            # A negative return code is the number of the signal that ended the process.
-            cause = f"code {code}" if code >= 0 else f"signal {signal.Signals(-code).name}"
-            output.warn(processes.describe_with_log(network.node(name), f"exited with {cause}"))
+            event = processes.describe_exit(children.pop(name).returncode)
+            output.warn(processes.describe_with_log(network.node(name), event))
             restart = command_line("localnet", "node", "start", name, "--dir", network.directory)
             output.note(f"restart it with: {restart}")
         time.sleep(POLL_INTERVAL_S)

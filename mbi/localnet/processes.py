@@ -225,6 +225,13 @@ def log_tail(path: Path, lines: int = LOG_TAIL_LINES) -> list[str]:
         return []
 
 
+def describe_exit(return_code: int) -> str:
+    """Return "exited with code 2", or "exited with signal SIGKILL" for a negative return code."""
+    if return_code < 0:
+        return f"exited with signal {signal.Signals(-return_code).name}"
+    return f"exited with code {return_code}"
+
+
 def describe_with_log(node: NodeEntry, event: str = "has exited") -> str:
     """Return the message "node NAME EVENT", followed by the last lines of the node's log."""
     lines = "".join(f"\n{line}" for line in log_tail(node.log_path))

@@ -3,16 +3,22 @@
 from __future__ import annotations
 
 import json
+import signal
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from ledger.crypto import IS_NATIVE
-from mbi.bench.integrity import Integrity
+from mbi.bench.funds import fund_accounts
+from mbi.bench.integrity import Integrity, check_integrity
+from mbi.bench.run import Benchmark
+from mbi.bench.target import Target
 from mbi.errors import ExitCode
 from tests.cluster.cluster import free_port
 from tests.cluster.programs import MBI, run
+from tests.cluster.waiting import DEADLINE_S
 from tests.unit.mbi.commands import mbi
 
 
@@ -74,3 +80,46 @@ def test_exit_code_reflects_the_integrity_check(
         "violated",
         "unverified",
     )
+
+
+def end_node(target: Target, number: signal.Signals) -> str:
+    """End the only node of a temporary network, and return the last line of its log."""
+    (node,) = target.nodes
+    process = target.processes[node.name]
+    process.send_signal(number)
+    process.wait(DEADLINE_S)
+    return node.log_path.read_text().splitlines()[-1]
+
+
+def test_result_gives_the_cause_and_last_log_line_of_a_node_that_died(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    last_lines = []
+
+    def kill_and_check(benchmark: Benchmark) -> Integrity:
+        last_lines.append(end_node(benchmark.target, signal.SIGKILL))
+        return check_integrity(benchmark)
+
+    monkeypatch.setattr("mbi.cli.bench.check_integrity", kill_and_check)
+    line = f"bench run --validators 1 --port {free_port(1)} --accounts 5 --report {tmp_path}"
+    printed = mbi(f"{line} --rate 20 --duration 1", ExitCode.UNKNOWN).err
+    warning = f"gov-1 exited with signal SIGKILL; last line of its log: {last_lines[0]}"
+    assert warning in printed
+    assert warning in json.loads((tmp_path / "result.json").read_text())["warnings"]
+
+
+def test_exit_of_a_node_is_reported_even_if_the_run_has_no_result(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    last_lines = []
+
+    def stop_and_fund(target: Target, *arguments: Any) -> Iterator[float]:
+        last_lines.append(end_node(target, signal.SIGTERM))
+        # Do not wait a minute for the node to return.
+        target.client._pool.timeout_s = 0.2  # noqa: SLF001
+        return fund_accounts(target, *arguments)
+
+    monkeypatch.setattr("mbi.bench.run.fund_accounts", stop_and_fund)
+    line = f"bench run --validators 1 --port {free_port(1)} --accounts 5 --report {tmp_path}"
+    printed = mbi(line, ExitCode.UNREACHABLE).err
+    assert f"gov-1 exited with code 0; last line of its log: {last_lines[0]}" in printed
