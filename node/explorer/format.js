@@ -72,6 +72,9 @@ export function formatChange(minorUnits, decimals = 0) {
 
 export const shortAddress = (address) => `${address.slice(0, 9)}…${address.slice(-4)}`;
 
+/** Return the beginning of a transaction's id, which tells equal payments apart in a list. */
+export const shortId = (id) => `${id.slice(0, 8)}…`;
+
 // --- Times ---------------------------------------------------------------------------------------
 // The arguments are milliseconds. Dates and times are shown in the browser's time zone.
 

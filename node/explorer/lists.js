@@ -1,7 +1,7 @@
 // Lists of transactions and blocks, with one clickable row per item.
 import { html } from "./vendor/preact-htm.js";
 import { StatusLabel } from "./components.js";
-import { formatAge, formatCount, formatDate, formatNumber } from "./format.js";
+import { formatAge, formatCount, formatDate, formatNumber, shortId } from "./format.js";
 import { Sentence, isProven } from "./sentences.js";
 import { SignerSeats } from "./validators.js";
 
@@ -34,7 +34,7 @@ export function TransactionList({ transactions = [], lastColumn = ageColumn, pag
         ${!isProven(transaction.sender, transaction) &&
         html` <span class="memo">This does not prove who sent it.</span>`}
       </span>${" "}
-      <span>${lastColumn(transaction)}</span>
+      <span><span class="id">${shortId(transaction.id)}</span> ${lastColumn(transaction)}</span>
     </li>`;
   return html`<ol class="rows transactions">${transactions.map(renderRow)}</ol>`;
 }

@@ -8,6 +8,7 @@ export const CHAMBERS = ["government", "commercial"];
 export const SEATS_MAX = 12;
 export const PARTICIPATION_LEGEND =
   "tall bar: proposed the block, short bar: signed its certificate";
+export const CERTIFICATE_LEGEND = "hollow marker: not in this certificate; a quorum suffices";
 
 const nameCollator = new Intl.Collator("en", { numeric: true });
 

@@ -80,6 +80,21 @@ test("the four quick-start commands make a payment that appears in the explorer"
   await page.close();
 });
 
+test("equal payments appear on the overview without scrolling, each with its own id", async () => {
+  const page = await openPage(env.MBI_NODE, { viewport: { width: 1440, height: 900 } });
+  const lastCard = page.locator(".uses li").nth(7);
+  await lastCard.waitFor();
+  const pay = ".venv/bin/mbi --json tx send --from alice --to bob --asset issuer/MYR --amount 1 --wait";
+  const ids = [1, 2].map(() => JSON.parse(runInTerminal(pay)).id);
+  const rows = ids.map((id) => page.locator(".transactions li", { hasText: id.slice(0, 8) }));
+  for (const element of [...rows, lastCard]) {
+    const { y, height } = await element.boundingBox();
+    assert.ok(y + height <= 900, `"${await element.innerText()}" ends at ${y + height} px`);
+  }
+  assert.equal(await page.evaluate(() => scrollY), 0);
+  await page.close();
+});
+
 test("the links that make dev prints lead to the sample economy", async () => {
   const expected = {
     "A bond": /Sample Pension Fund/,

@@ -72,8 +72,8 @@ function Signatures({ block }) {
   const title = `Final with ${signerCount} of ${validators.length} signatures`;
   const note =
     height === block.height
-      ? "required: more than two thirds overall, and at least half of each chamber"
-      : html`the signatures are for <${BlockLink} height=${height} />, which builds on this block`;
+      ? "a quorum suffices: more than two thirds overall, and at least half of each chamber"
+      : html`a quorum suffices; it signed <${BlockLink} height=${height} />, which builds on this block`;
   const renderChamber = (chamber) =>
     html`<${ChamberSigners}
       chamber=${chamber}
@@ -92,8 +92,10 @@ function ChamberSigners({ chamber, validators, proposer }) {
   const signerCount = members.filter((member) => member.signature).length;
 
   function describeRole(member) {
-    if (member.name === proposer) return "proposer";
-    return member.signature ? "" : "signature not needed";
+    const roles = [];
+    if (member.name === proposer) roles.push("proposer");
+    if (!member.signature) roles.push("not in this certificate");
+    return roles.join(", ");
   }
   const renderMember = (member) => html`
     <li>

@@ -4,6 +4,7 @@ import { usePagedList } from "../api.js";
 import { ListEnd, LoadingOrError, Section } from "../components.js";
 import { BlockList } from "../lists.js";
 import { useLive, useRefreshKey } from "../live.js";
+import { CERTIFICATE_LEGEND } from "../validators.js";
 
 export default function BlocksPage() {
   const { network } = useLive();
@@ -15,7 +16,7 @@ export default function BlocksPage() {
       Every block is final and cannot be changed. An idle network creates only an occasional empty
       block.
     </p>
-    <${Section} title="Newest first" note="filled marker: signed the certificate">
+    <${Section} title="Newest first" note=${CERTIFICATE_LEGEND}>
       <${BlockList} blocks=${list.items} validators=${network.validators} />
       <${ListEnd} list=${list} label="Show earlier" isHistory />
     <//>`;

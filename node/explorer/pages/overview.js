@@ -7,6 +7,7 @@ import { BlockList, TransactionList } from "../lists.js";
 import { useLive, useThrottled } from "../live.js";
 import { Uses } from "../uses.js";
 import {
+  CERTIFICATE_LEGEND,
   CHAMBERS,
   PARTICIPATION_LEGEND,
   ParticipationChart,
@@ -19,8 +20,10 @@ import {
   describeQuorum,
 } from "../validators.js";
 
-/** The length of the transaction list and the block list, chosen to fit a laptop screen. */
-const LIST_ROWS = 9;
+/** The length of the transaction list, chosen to fit a laptop screen. */
+const TRANSACTION_ROWS = 9;
+/** The block list is shorter, because it shares its column with the validators. */
+const BLOCK_ROWS = 4;
 /** The interval between two data points in the response of /v1/stats. */
 const STATS_INTERVAL_MS = 5000;
 
@@ -42,7 +45,7 @@ function Overview() {
   // reloads the latest transactions when there is a new block (`blocks[0]` is the newest).
   const transactionsPath = isStalled
     ? "/v1/mempool/transactions"
-    : `/v1/transactions?limit=${LIST_ROWS}`;
+    : `/v1/transactions?limit=${TRANSACTION_ROWS}`;
   const refreshKey = useThrottled(isStalled ? Math.floor(Date.now() / 1000) : blocks[0]?.height);
   const { data: page, error } = useResource(transactionsPath, refreshKey);
   const stats = useResource("/v1/stats", Math.floor(Date.now() / STATS_INTERVAL_MS)).data;
@@ -54,10 +57,14 @@ function Overview() {
   const height = blocks[0]?.height ?? 0;
   const { title, lead } = headline({ network, status, isNewNetwork, height });
   const offersTestPayment = status.dev && !isNewNetwork && !isStalled;
+  const firstSteps = html`<div class="lists">
+    <${GettingStarted} isDevelopment=${status.dev} />
+    <${Validators} network=${network} blocks=${blocks} />
+  </div>`;
   const activity = html`<${RecentActivity}
     transactions=${transactions}
     blocks=${blocks}
-    validators=${network.validators}
+    network=${network}
     isStalled=${isStalled}
   />`;
   return html`
@@ -69,10 +76,8 @@ function Overview() {
       </div>
       ${!isNewNetwork && stats && html`<${Statistics} stats=${stats} />`}
     </section>
-    ${isNewNetwork && html`<${GettingStarted} isDevelopment=${status.dev} />`}
     ${!isNewNetwork && html`<${Uses} />`}
-    <${Validators} network=${network} blocks=${blocks} />
-    ${!isNewNetwork && activity}`;
+    ${isNewNetwork ? firstSteps : activity}`;
 }
 
 /** The heading for each state that concerns only this node. The network may well be running. */
@@ -195,9 +200,9 @@ function Validators({ network, blocks }) {
     <header>
       <h2>Validators</h2>
       <span class="small muted">${describeQuorum(network.quorum.all)}</span>
-      ${blocks.length > 1 && html`<span class="small muted">${legend}</span>`}
     </header>
     ${chambers.map(renderChamber)}
+    ${blocks.length > 1 && html`<p class="small muted">${legend}</p>`}
   </section>`;
 }
 
@@ -240,7 +245,8 @@ function ValidatorTile({ validator, isLeader, blocks }) {
 
 // --- Recent transactions and blocks --------------------------------------------------------------
 
-function RecentActivity({ transactions, blocks, validators, isStalled }) {
+/** Two columns: the transactions, and beside them the validators and the blocks that they signed. */
+function RecentActivity({ transactions, blocks, network, isStalled }) {
   const [isPaused, setPaused] = useState(false);
   const emptyText = isStalled ? "No transactions are pending." : "No recent transactions.";
   const togglePause = () => setPaused(!isPaused);
@@ -253,16 +259,19 @@ function RecentActivity({ transactions, blocks, validators, isStalled }) {
         </button>
       </header>
       <${Pausable} isPaused=${isPaused}>
-        <${TransactionList} transactions=${transactions.slice(0, LIST_ROWS)} />
+        <${TransactionList} transactions=${transactions.slice(0, TRANSACTION_ROWS)} />
         ${transactions.length === 0 && html`<p>${emptyText}</p>`}
-        ${transactions.length > LIST_ROWS && html`<p>More transactions are pending.</p>`}
+        ${transactions.length > TRANSACTION_ROWS && html`<p>More transactions are pending.</p>`}
       <//>
     </section>
-    <${Section} title="Latest blocks" note="filled marker: signed the certificate">
-      <${Pausable} isPaused=${isPaused}>
-        <${BlockList} blocks=${blocks.slice(0, LIST_ROWS)} validators=${validators} />
+    <div>
+      <${Validators} network=${network} blocks=${blocks} />
+      <${Section} title="Latest blocks" note=${CERTIFICATE_LEGEND}>
+        <${Pausable} isPaused=${isPaused}>
+          <${BlockList} blocks=${blocks.slice(0, BLOCK_ROWS)} validators=${network.validators} />
+        <//>
       <//>
-    <//>
+    </div>
   </div>`;
 }
 

@@ -229,7 +229,7 @@ function Certification({ block, network }) {
   const validators = block.certificate?.validators ?? network.validators;
   return html`
     <${SignerSeats} validators=${validators} signers=${signers} />${" "}
-    ${signers.length} of ${validators.length} signed`;
+    ${signers.length} of ${validators.length} signed; a quorum suffices`;
 }
 
 /** Who sent and signed a transaction, and the settlements, orders and charges that it concerns. */
