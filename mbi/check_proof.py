@@ -564,7 +564,7 @@ def state_verdict(facts: Any, kind: str | None, status: str | None) -> str:
     return f"PROVEN: {as_of}, the {kind} was {status.upper()}"
 
 
-def _judge_transaction(facts: Any) -> None:
+def _report_transaction(facts: Any) -> None:
     """Exit with code 1 unless a proven transaction succeeded."""
     if facts["code"] == "ok":
         if not msgpack.unpackb(facts["transaction"])[TRANSACTION_OPERATIONS]:
@@ -579,7 +579,7 @@ def _judge_transaction(facts: Any) -> None:
     sys.exit(f"proven: the transaction failed; {limit}")
 
 
-def _judge_state(facts: Any) -> None:
+def _report_state(facts: Any) -> None:
     """Exit with code 1 if the record was absent or had ended, or if the proof is outdated."""
     kind = status = None
     if facts["present"]:
@@ -617,9 +617,9 @@ def main(proof_file: str, genesis_file: str, chain_id: str, *checkpoints: str) -
     facts = check_proof(data, bytes.fromhex(chain_id), validators, trusted_hashes)
     print(json.dumps(facts, default=bytes.hex, indent=1))
     if "code" in facts:
-        _judge_transaction(facts)
+        _report_transaction(facts)
     else:
-        _judge_state(facts)
+        _report_state(facts)
 
 
 if __name__ == "__main__":
