@@ -17,7 +17,8 @@ The header rules compare a header with its parent:
 
 * V1  The version, epoch, height, proposer, validator set, hash links and sizes are correct, and the
   header commits to a certificate of its parent.
-* V2  The timestamp is later than the parent's.
+* V2  The timestamp is later than the parent's by at least the *time gap*. The gap is normally 1 ms,
+  and grows while no block becomes final (see :func:`time_gap_ms`).
 * V3  ``parent.executed_height <= executed_height <= parent.height``. Execution lags behind voting,
   and ``executed_height`` is the height of the earlier block whose state root the header carries.
 * V4  If ``height - executed_height`` exceeds :data:`EXECUTION_LAG_MAX`, the block must be empty.
@@ -51,6 +52,12 @@ from ledger.values import ZERO_DIGEST, Digest, Epoch, View
 EXECUTION_LAG_MAX: Final = 8
 """Maximum number of heights by which a block with transactions may be ahead of execution. The limit
 applies back-pressure when execution is slower than consensus."""
+
+TIME_GAP_STEP: Final = 16
+"""Number of heights ahead of execution with which the time gap doubles (V2)."""
+
+TIME_BITS: Final = 53
+"""Every clock stays below ``2**TIME_BITS`` milliseconds, so a gap of that length never passes."""
 
 
 def leader_order(chain_id: Digest, epoch: Epoch, validators: ValidatorSet) -> tuple[int, ...]:
@@ -124,11 +131,12 @@ def validate_header(header: Header, parent: Header, parent_hash: Digest, rules: 
     ):
         if not low <= value <= high:
             raise InvalidHeader(f"{rule}: expected {field} from {low} to {high}, received {value}")
-    if header.time_ms <= parent.time_ms:
-        raise InvalidHeader(
-            f"V2: expected a time after {parent.time_ms}, received {header.time_ms}"
-        )
     execution_lag = header.height - header.executed_height
+    earliest_ms = parent.time_ms + time_gap_ms(execution_lag)
+    if header.time_ms < earliest_ms:
+        raise InvalidHeader(
+            f"V2: expected a time of at least {earliest_ms}, received {header.time_ms}"
+        )
     if header.transaction_count and execution_lag > EXECUTION_LAG_MAX:
         raise InvalidHeader(
             f"V4: a block that is {execution_lag} heights ahead of execution must be empty, "
@@ -143,6 +151,18 @@ def validate_header(header: Header, parent: Header, parent_hash: Digest, rules: 
             f"V5: a boundary block must be empty, but it has {header.transaction_count} "
             f"transactions and {header.body_bytes} body bytes"
         )
+
+
+def time_gap_ms(execution_lag: int) -> int:
+    """Return the least time between a block and its parent (V2).
+
+    Only final blocks are executed, so the gap grows exponentially while finality stalls. A run of
+    unfinalized blocks therefore always fits into one chain segment (protocol section 8.15).
+
+    Args:
+        execution_lag: The block's ``height - executed_height``, which must be positive.
+    """
+    return 1 << min(execution_lag // TIME_GAP_STEP, TIME_BITS)
 
 
 def is_boundary(header: Header) -> bool:

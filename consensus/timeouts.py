@@ -105,8 +105,8 @@ class _Turn(NamedTuple):
 
     leader: int
     duration_ms: int | None
-    """The time from when the view became active (needed a block) until its block was certified, or
-    None if the view was nullified."""
+    """The time from when the leader could propose in an active view until its block was certified,
+    or None if the view was nullified."""
 
 
 class Timeouts:
@@ -137,7 +137,7 @@ class Timeouts:
         return self._backoff.scaled(self._timing.view_ms)
 
     def record_success(self, current: CurrentView, duration_ms: int) -> None:
-        """Record that a block was certified ``duration_ms`` after its view became active."""
+        """Record that a block was certified ``duration_ms`` after its leader's turn began."""
         is_slow = (
             duration_ms > self._slow_threshold_ms_min and duration_ms > self._slow_threshold_ms()
         )

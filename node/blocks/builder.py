@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from consensus.messages import certificate_hash
 from consensus.ports import Built, RequestProposal
-from consensus.rules import EXECUTION_LAG_MAX
+from consensus.rules import EXECUTION_LAG_MAX, time_gap_ms
 from ledger.block import HEADER_VERSION, Header, block_hash, transactions_root
 from ledger.transaction import DecodedTransaction
 from ledger.values import ZERO_DIGEST, Digest, Height, TimeMs, View, encode
 from node.blocks.block_size import BlockSizer
 from node.blocks.pool import BlockPool, PoolBlock, assemble
+from node.blocks.validation import TIME_AHEAD_MS_MAX
 from node.core.shared import Core
 
 
@@ -34,14 +35,13 @@ class BlockBuilder:
         Returns:
             The header and the proposal's payload. The payload is the next validator set for a block
             that ends the epoch, and the transactions' wire hashes for any other block. The header
-            is None if no block is needed, if the pool is full, or if this node has executed fewer
-            blocks than ``parent.executed_height``.
+            is None if no block is needed, if the pool is full, if this node has executed fewer
+            blocks than ``parent.executed_height``, or if it is too early for a block (V2).
         """
         core = self._core
         parent = request.parent
         no_block = Built(view=request.view, header=None, payload=b"")
         parent_hash = block_hash(core.chain_id, parent)
-        time_ms = TimeMs(max(core.now_ms(), parent.time_ms + 1))
         # Blocks are executed only after they are final, so a header carries the roots of an earlier
         # block. `executed_height` is the height of that block, and must not decrease.
         executed_height = Height(min(core.progress.height, parent.height))
@@ -50,6 +50,11 @@ class BlockBuilder:
             return no_block
         state_root, history_root = roots
         height = Height(parent.height + 1)
+        now_ms = core.now_ms()
+        time_ms = TimeMs(max(now_ms, parent.time_ms + time_gap_ms(height - executed_height)))
+        wait_ms = time_ms - now_ms - TIME_AHEAD_MS_MAX
+        if wait_ms > 0:
+            return Built(view=request.view, header=None, payload=b"", wait_ms=wait_ms)
         epoch = core.epochs.current
         next_set = core.epochs.next_set(executed_height)
 

@@ -243,7 +243,7 @@ class Driver:
             built = self._builder.build(request)
         self._core.post(built)
         # After a failed build, reporting work would make the engine request the block again at
-        # once. Only the next executed block can change the result.
+        # once. Only time or the next executed block can change the result.
         if built.header is not None:
             self.report_work()
 

@@ -7,7 +7,7 @@ from consensus.blocks import UNREQUESTED_HEIGHTS_MAX
 from consensus.catchup import EXPECTED_BLOCKS_MAX, FETCH_BY_HASH_MAX
 from consensus.messages import PAYLOAD_BYTES_MAX, SKIPS_MAX
 from consensus.ports import Timing
-from consensus.rules import EXECUTION_LAG_MAX
+from consensus.rules import EXECUTION_LAG_MAX, TIME_BITS, time_gap_ms
 from ledger.block import BLOCK_BYTES_MAX, BLOCK_TRANSACTIONS_MAX, PARENT_CERTIFICATE_BYTES_MAX
 from ledger.records import VALIDITY_WINDOW_MS_MAX
 from ledger.validators import VALIDATORS_MAX
@@ -38,6 +38,15 @@ def test_a_segment_fits_the_tree_which_fits_the_pool() -> None:
     assert CHAIN_BLOCKS_MAX <= UNREQUESTED_HEIGHTS_MAX <= engine.BLOCKS_MAX
     assert engine.BLOCKS_MAX + fetches.BACKLOG_BLOCKS_MAX <= pool.BLOCKS_MAX
     assert FETCH_BY_HASH_MAX <= EXPECTED_BLOCKS_MAX
+
+
+def test_no_clock_lets_a_run_of_unfinalized_blocks_outgrow_a_segment() -> None:
+    """The run must also fit on top of the fetched blocks that wait for execution."""
+    assert time_gap_ms(UNREQUESTED_HEIGHTS_MAX - fetches.BACKLOG_BLOCKS_MAX) == 2**TIME_BITS
+
+
+def test_the_time_gap_delays_no_block_with_transactions() -> None:
+    assert time_gap_ms(EXECUTION_LAG_MAX) == 1
 
 
 def test_the_longest_honest_segment_is_not_discarded() -> None:

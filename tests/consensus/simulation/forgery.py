@@ -13,7 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.messages import Certificate
-from consensus.rules import EXECUTION_LAG_MAX
+from consensus.rules import EXECUTION_LAG_MAX, time_gap_ms
 from ledger.block import Block, Header, transactions_root
 from ledger.transaction import wire_hash
 from ledger.values import Digest, View
@@ -79,6 +79,16 @@ def _expired(draft: Draft, world: World) -> Draft:
     return _with_transactions(draft, [world.universe.transfer(world.random, past)])
 
 
+def _within_time_gap(draft: Draft, world: World) -> Draft | None:
+    """Date a block 1 ms too early, but after its parent."""
+    header = draft.block.header
+    gap_ms = time_gap_ms(max(1, header.height - header.executed_height))
+    if gap_ms == 1:
+        return None
+    parent = world.conspiracy.headers[header.parent_hash]
+    return _with_header(_with_transactions(draft, []), time_ms=parent.time_ms + gap_ms - 1)
+
+
 def _shifted(name: str, *steps: int) -> Forgery:
     """Return a forgery that adds one of ``steps`` to a numeric header field."""
 
@@ -112,6 +122,7 @@ FORGERIES: Final[dict[str, Forgery]] = {
     "V1 named hash": lambda draft, world: replace(draft, named=world.random.randbytes(32)),
     "V2 time before parent": _shifted("time_ms", -(10**13)),
     "V2 time in the future": _shifted("time_ms", 10**9),
+    "V2 time within the gap": _within_time_gap,
     "V3 state root": _random_hash("state_root"),
     "V3 history root": _random_hash("history_root"),
     "V3 executed too high": lambda draft, _: _with_header(

@@ -23,7 +23,7 @@ from consensus.messages import (
     certificate_hash,
     encode_certificate,
 )
-from consensus.rules import EXECUTION_LAG_MAX
+from consensus.rules import EXECUTION_LAG_MAX, time_gap_ms
 from ledger.block import Block, Header, block_hash, transactions_root
 from ledger.transaction import wire_hash
 from ledger.validators import NULL_VALUE, Value, Vote, VoteKind, vote_signing_bytes
@@ -248,7 +248,8 @@ class Puppet:
             return None
         encoded = b"" if certificate is None else encode_certificate(certificate)
         wires: list[bytes] = []
-        if parent.height + 1 - parent.executed_height <= EXECUTION_LAG_MAX:
+        execution_lag = parent.height + 1 - parent.executed_height
+        if execution_lag <= EXECUTION_LAG_MAX:
             pool = list(self.conspiracy.wires.values())[-3 * BLOCK_TRANSACTIONS_MAX :]
             wires = self.random.sample(pool, min(len(pool), self.random.randint(0, 3)))
         hashes = [wire_hash(wire) for wire in wires]
@@ -267,7 +268,7 @@ class Puppet:
             view=view,
             parent_hash=parent_hash,
             proposer=self.member or 0,
-            time_ms=max(now_ms, parent.time_ms + 1),
+            time_ms=max(now_ms, parent.time_ms + time_gap_ms(max(1, execution_lag))),
             transactions_root=transactions_root(hashes),
             transaction_count=len(hashes),
             body_bytes=sum(map(len, wires)),

@@ -10,7 +10,7 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
-from consensus import timeouts
+from consensus import rules, timeouts
 from consensus.catchup import FETCH_BY_HASH_MAX
 from consensus.messages import SKIPS_MAX, CertificateMessage, Proposal, Status
 from consensus.ports import PeerId
@@ -440,7 +440,8 @@ def test_block_that_breaks_one_rule_gets_no_honest_vote(name: str) -> None:
     one_block_for_all = patch.object(Forger, "lead", Forger.propose_to_all)
     # The views of a suspect would often end before its blocks are validated.
     no_suspects = patch.object(timeouts, "SCORE_MAX", 0)
-    with only_this_forgery, one_block_for_all, no_suspects:
+    gap_after_every_block = patch.object(rules, "TIME_GAP_STEP", 2)
+    with only_this_forgery, one_block_for_all, no_suspects, gap_after_every_block:
         scenario = Scenario(Options(government=3, commercial=2, byzantine=(("g0", "forger"),)))
         needs_lag = name == "V4 not empty behind execution"
         for node in scenario.world.nodes.values():

@@ -93,6 +93,19 @@ def _execution_lag(script: LinkedScript) -> None:
     offer("an empty block 9 heights ahead of execution", "ok", child(executed_height=executed))
 
 
+def _time_gap(script: LinkedScript) -> None:
+    executed = script.head.executed_height
+    for lag, gap_ms in ((15, 1), (16, 2), (31, 2), (32, 4), (47, 4), (48, 8)):
+        while script.head.height + 1 < executed + lag:
+            script.extend("preparation", script.child(executed_height=executed))
+        for after_ms, result in ((gap_ms, "ok"), (gap_ms - 1, "V2")):
+            case = f"{after_ms} ms after the parent, {lag} heights ahead of execution"
+            time_ms = script.head.time_ms + after_ms
+            script.offer(case, result, script.child(executed_height=executed, time_ms=time_ms))
+    block = script.child(time_ms=script.head.time_ms + 1)
+    script.offer("1 ms after a parent that was far ahead of execution", "ok", block)
+
+
 def _boundary(script: LinkedScript) -> None:
     offer, child = script.offer, script.child
     current = script.members_with()
@@ -148,4 +161,5 @@ def document() -> dict[str, Any]:
     _parent_certificates(script)
     _execution_lag(script)
     _boundary(script)
+    _time_gap(script)
     return script.document()
