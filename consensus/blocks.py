@@ -32,6 +32,10 @@ UNREQUESTED_HEIGHTS_MAX: Final = 1024
 """Limit on how far a block may be above the finalized height if it was not requested by its hash.
 Such blocks arrive in a *chain segment*, a run of consecutive blocks that is fetched by height."""
 
+SEGMENT_BYTES_MAX: Final = 32 * 1024 * 1024
+"""Limit on the total size of the transactions in a chain segment. An honest segment is smaller: in
+a run of unfinalized blocks, only the first eight may contain transactions (V4)."""
+
 
 @dataclass(slots=True, kw_only=True)
 class KnownBlock:
@@ -58,6 +62,9 @@ class KnownBlock:
     """Whether the driver has yet to respond to a ``RequestValidation`` for the block."""
     is_durable: bool = False
     """Whether the full block is on disk, or will be before the next vote is sent."""
+    finalization: Certificate | None = None
+    """The block's own finalization, which must be stored with it. A node that is far behind prunes
+    the certificates of the block's view before the block is valid."""
 
 
 class Gap(NamedTuple):
@@ -179,6 +186,24 @@ class BlockTree:
                 return None
             block_hash = block.header.parent_hash
         return block_hash
+
+    def fits_segments(self, block_hash: Digest) -> bool:
+        """Return whether a block and its ancestors have enough finalizations to be served.
+
+        Every run of blocks up to the next finalization must fit into one chain segment.
+        """
+        block_count = 0
+        size_bytes = 0
+        while (block := self._blocks.get(block_hash)) is not None:
+            if block.finalization is not None:
+                block_count = 0
+                size_bytes = 0
+            block_count += 1
+            size_bytes += block.header.body_bytes
+            if block_count > UNREQUESTED_HEIGHTS_MAX or size_bytes > SEGMENT_BYTES_MAX:
+                return False
+            block_hash = block.header.parent_hash
+        return True
 
     def path(self, block_hash: Digest) -> list[Digest]:
         """Return the hashes of a VALID block and its unfinalized ancestors, lowest height first."""

@@ -74,11 +74,15 @@ class SyncServer:
         ancestors are final. The response is cut after the last block that has one, and includes
         that certificate. If no block has one, all the blocks are sent without a certificate.
 
+        A response that continues a run of blocks without a certificate ends with that run. The
+        requester's segment could otherwise exceed its limits, although the run itself fits.
+
         If the first requested block is pruned, the response has no blocks.
         """
         chain = self._core.chain
         head_height = chain.head().height
         last_height = min(request.first + request.count - 1, head_height)
+        continues_run = request.first > 1 and chain.certificate(request.first - 1) is None
         blocks: list[bytes] = []
         total_bytes = 0
         last_certificate = None
@@ -96,6 +100,8 @@ class SyncServer:
             if certificate is not None:
                 last_certificate = certificate
                 certified_count = len(blocks)
+                if continues_run:
+                    break
             if block.next_validators:
                 break  # The following blocks are certified by another validator set.
         if last_certificate is not None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consensus import engine
-from consensus.blocks import UNREQUESTED_HEIGHTS_MAX
+from consensus.blocks import SEGMENT_BYTES_MAX, UNREQUESTED_HEIGHTS_MAX
 from consensus.catchup import EXPECTED_BLOCKS_MAX, FETCH_BY_HASH_MAX
 from consensus.messages import PAYLOAD_BYTES_MAX, SKIPS_MAX
 from consensus.ports import Timing
@@ -50,10 +50,12 @@ def test_the_time_gap_delays_no_block_with_transactions() -> None:
 
 
 def test_the_longest_honest_segment_is_not_discarded() -> None:
-    """A node that fetched blocks by hash also serves them without certificates."""
-    full_bytes = max(EXECUTION_LAG_MAX, FETCH_BY_HASH_MAX) * BLOCK_WIRE_BYTES_MAX
-    empty_bytes = UNREQUESTED_HEIGHTS_MAX * (FIELDS_BYTES + CERTIFICATE_BYTES)
-    assert full_bytes + empty_bytes <= fetches.SEGMENT_BYTES_MAX
+    """A node that fetched blocks by hash also serves them without certificates.
+
+    A restart in the middle of such a run can join it to the next one.
+    """
+    full_blocks = max(EXECUTION_LAG_MAX, FETCH_BY_HASH_MAX)
+    assert 2 * full_blocks * BLOCK_BYTES_MAX <= SEGMENT_BYTES_MAX
 
 
 def test_the_largest_messages_fit_a_frame_and_a_queue() -> None:

@@ -360,7 +360,7 @@ async def test_a_fetch_for_a_certified_block_replaces_one_that_follows_a_claim(
 async def test_pages_without_a_certificate_are_limited_and_discarded(
     harness: Harness, monkeypatch: pytest.MonkeyPatch, limit: str
 ) -> None:
-    first_bytes = len(encode(harness.source.steps[1].block))
+    first_bytes = harness.source.steps[1].block.header.body_bytes
     monkeypatch.setattr(fetches, limit, first_bytes + 1 if limit == "SEGMENT_BYTES_MAX" else 1)
     request_count = 0
 
@@ -374,6 +374,36 @@ async def test_pages_without_a_certificate_are_limited_and_discarded(
     assert await harness.sync(unproven) == []
     assert list(harness.pool) == []
     assert request_count == 2
+
+
+@pytest.mark.parametrize(
+    ("limit", "event"),
+    [("SEGMENT_BYTES_MAX", "segment_too_large"), ("UNREQUESTED_HEIGHTS_MAX", "segment_too_long")],
+)
+async def test_a_proved_segment_above_a_limit_is_discarded_with_one_warning(
+    harness: Harness,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+    limit: str,
+    event: str,
+) -> None:
+    monkeypatch.setattr(fetches, limit, 3)
+    for _ in range(3):
+        assert await harness.sync() == []
+    assert caplog.messages == [event]
+    expected = {"peer": HONEST.hex(), "first_height": 1, "last_height": 4}
+    assert expected.items() <= vars(caplog.records[0]).items()
+
+
+def test_a_chain_fetch_waits_as_long_as_execution_advances(harness: Harness) -> None:
+    context = FetchContext(core=harness.core, pool=harness.pool, peers=harness)
+    fetch = ChainFetch(context, FetchChain(Height(1000), None, ()), now_ms=0)
+    for height in range(1, 5):
+        harness.mark_executed(Height(height), is_boundary=False)
+        assert fetch.next_request(height * fetches.BACKLOG_WAIT_MS_MAX) is None
+        assert not fetch.is_done
+    fetch.next_request(6 * fetches.BACKLOG_WAIT_MS_MAX)
+    assert fetch.is_done
 
 
 @pytest.mark.parametrize(("ahead", "expected"), [(2, [1, 2]), (64, [1, 2, 3, 4])])
