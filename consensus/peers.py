@@ -2,7 +2,7 @@
 
 The engine uses this record for three optimizations, none of which affects safety:
 
-* It relays a certificate only to the peers that may not have it (RE1).
+* It relays a certificate only to the peers that may not have it (RE1, RE3).
 * It limits the rate of responses to each peer (AN1).
 * It does not wait for a leader that is unreachable or has announced that it cannot vote.
 
@@ -176,6 +176,10 @@ class PeerBook:
             state.finalization_view = max(state.finalization_view, certificate.view)
         elif certificate.kind is VoteKind.NOTARIZE:
             state.notarized_view = max(state.notarized_view, certificate.view)
+
+    def has_voted_since(self, peer: PeerId, view: View) -> bool:
+        """Return whether a connected peer has voted NOTARIZE or NULLIFY in this or a later view."""
+        return self._peers[peer].voted_view >= view
 
     def may_need(self, peer: PeerId, certificate: Certificate) -> bool:
         """Return whether a connected peer may still need a certificate.
