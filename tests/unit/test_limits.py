@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from consensus import engine
-from consensus.blocks import SEGMENT_BYTES_MAX, UNREQUESTED_HEIGHTS_MAX
-from consensus.catchup import EXPECTED_BLOCKS_MAX, FETCH_BY_HASH_MAX
+from collections.abc import Iterator
+
+import pytest
+
+from consensus import blocks, catchup, engine
 from consensus.messages import PAYLOAD_BYTES_MAX, SKIPS_MAX
 from consensus.ports import Timing
-from consensus.rules import EXECUTION_LAG_MAX, TIME_BITS, time_gap_ms
+from consensus.rules import EXECUTION_LAG_MAX, time_gap_ms
 from ledger.block import BLOCK_BYTES_MAX, BLOCK_TRANSACTIONS_MAX, PARENT_CERTIFICATE_BYTES_MAX
 from ledger.records import VALIDITY_WINDOW_MS_MAX
 from ledger.validators import VALIDATORS_MAX
-from ledger.values import DIGEST_BYTES
+from ledger.values import DIGEST_BYTES, TIME_MS_MAX
 from ledger.weight import TRANSACTION_WEIGHT_MAX
 from node.admission.queue import QUEUE_WEIGHT_MAX
 from node.blocks import pool
@@ -23,8 +25,10 @@ from node.http.routes.snapshot import READ_BYTES_PER_S_MIN
 from node.sync import fetches
 from node.sync.requests import QUEUED_REQUESTS_MAX
 from node.sync.server import PAGE_BYTES_MAX
-from p2p.messages import BLOCK_WIRE_BYTES_MAX, CHAIN_BLOCKS_MAX
+from p2p import messages
+from p2p.messages import BLOCK_WIRE_BYTES_MAX
 from p2p.protocol import FRAME_BYTES_MAX, QUEUE_LIMITS, Limits
+from tests.consensus.simulation import limits
 
 SLOW_LINK_BYTES_PER_S = 1_900_000 // 8
 """A link of 2 Mbit/s, of which packet headers take a twentieth."""
@@ -34,28 +38,41 @@ FIELDS_BYTES = 512
 CERTIFICATE_BYTES = 64 * VALIDATORS_MAX + FIELDS_BYTES
 
 
+@pytest.fixture(params=["production", "simulator"])
+def block_bytes_max(request: pytest.FixtureRequest) -> Iterator[int]:
+    """Run a test with the real and with the small limits, and yield the size of a full block."""
+    if request.param == "production":
+        yield BLOCK_BYTES_MAX
+        return
+    with limits.small_limits():
+        yield limits.BLOCK_BYTES
+
+
+@pytest.mark.usefixtures("block_bytes_max")
 def test_a_segment_fits_the_tree_which_fits_the_pool() -> None:
-    assert CHAIN_BLOCKS_MAX <= UNREQUESTED_HEIGHTS_MAX <= engine.BLOCKS_MAX
+    assert messages.CHAIN_BLOCKS_MAX <= blocks.UNREQUESTED_HEIGHTS_MAX <= engine.BLOCKS_MAX
     assert engine.BLOCKS_MAX + fetches.BACKLOG_BLOCKS_MAX <= pool.BLOCKS_MAX
-    assert FETCH_BY_HASH_MAX <= EXPECTED_BLOCKS_MAX
+    assert catchup.FETCH_BY_HASH_MAX <= catchup.EXPECTED_BLOCKS_MAX
 
 
+@pytest.mark.usefixtures("block_bytes_max")
 def test_no_clock_lets_a_run_of_unfinalized_blocks_outgrow_a_segment() -> None:
     """The run must also fit on top of the fetched blocks that wait for execution."""
-    assert time_gap_ms(UNREQUESTED_HEIGHTS_MAX - fetches.BACKLOG_BLOCKS_MAX) == 2**TIME_BITS
+    assert time_gap_ms(blocks.UNREQUESTED_HEIGHTS_MAX - fetches.BACKLOG_BLOCKS_MAX) > TIME_MS_MAX
 
 
+@pytest.mark.usefixtures("block_bytes_max")
 def test_the_time_gap_delays_no_block_with_transactions() -> None:
-    assert time_gap_ms(EXECUTION_LAG_MAX) == 1
+    assert time_gap_ms(EXECUTION_LAG_MAX) < Timing().min_block_interval_ms
 
 
-def test_the_longest_honest_segment_is_not_discarded() -> None:
+def test_the_longest_honest_segment_is_not_discarded(block_bytes_max: int) -> None:
     """A node that fetched blocks by hash also serves them without certificates.
 
     A restart in the middle of such a run can join it to the next one.
     """
-    full_blocks = max(EXECUTION_LAG_MAX, FETCH_BY_HASH_MAX)
-    assert 2 * full_blocks * BLOCK_BYTES_MAX <= SEGMENT_BYTES_MAX
+    full_blocks = max(EXECUTION_LAG_MAX, catchup.FETCH_BY_HASH_MAX)
+    assert 2 * full_blocks * block_bytes_max <= blocks.SEGMENT_BYTES_MAX
 
 
 def test_the_largest_messages_fit_a_frame_and_a_queue() -> None:

@@ -9,13 +9,15 @@ invariants in :mod:`tests.consensus.simulation.checker` are checked throughout.
 Modules:
 
 * ``options`` derives a run's parameters from its seed, and ``simulation`` drives its phases.
+* ``liveness`` checks for progress. ``long_runs`` lets nodes fall behind the small ``limits``.
 * ``universe`` builds the keys and the genesis, and ``world`` assembles the network.
 * ``process`` and ``components`` connect the production components of one node to the simulator.
 * ``workload`` submits transfers and governance changes.
 * ``hardware`` simulates time, links and disks, and ``faults`` decides when they fail.
 * ``leaders`` makes a validator slow, distant or otherwise a bad leader while it stays connected.
 * ``byzantine``, ``puppets`` and ``forgery`` implement the Byzantine validators.
-* ``test_scenarios`` and ``test_stalling`` script situations that random runs rarely reach.
+* ``test_scenarios``, ``test_stalling`` and ``test_catching_up`` script situations that random runs
+  rarely reach.
 * ``mutants`` injects known bugs, to confirm that the simulator detects them.
 
 The simulator does not cover asyncio tasks, threads, TLS, LevelDB or HTTP.

@@ -112,6 +112,7 @@ class CampaignStatistics:
         self.kinds[f"{options.government}+{options.commercial} validators"] += 1
         self.kinds["whole chamber Byzantine"] += options.whole_chamber
         self.kinds["real signatures"] += options.real_signatures
+        self.kinds["long run"] += options.is_long
         self.kinds["changing sets"] += options.change_every_ms > 0
         self.kinds.update({f"with {behaviour}" for _, behaviour in options.byzantine})
 

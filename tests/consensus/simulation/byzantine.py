@@ -1,7 +1,6 @@
 """Byzantine validators that run the real consensus engine, and the registry of all actors.
 
-:class:`Withholder`, :class:`Liar`, :class:`FalseServer`, :class:`Staller` and :class:`Twins` tamper
-with the messages that a correct engine sends. The actors in
+The actors here tamper with the messages that a correct engine sends. Those in
 :mod:`tests.consensus.simulation.puppets` are scripted instead. Slow or crashed validators need no
 actor, because faults on honest nodes cover those cases.
 """
@@ -21,7 +20,7 @@ from msgspec.structs import replace
 
 from consensus.messages import CertificateMessage, Proposal
 from ledger.block import Block
-from ledger.validators import Vote
+from ledger.validators import Vote, VoteKind
 from ledger.values import encode
 from node.sync.fetches import REQUEST_TIMEOUT_MS
 from p2p.messages import (
@@ -73,6 +72,26 @@ class Withholder(EngineActor):
             return message
         self.world.count("withheld message")
         return None
+
+
+class Abstainer(EngineActor):
+    """Withholds its votes of one kind while ``withheld`` is set, and is otherwise honest."""
+
+    def __init__(self, world: World, index: int) -> None:
+        super().__init__(world, index)
+        self.withheld: VoteKind | None = None
+        self.on_packet = self._receive
+
+    def filter(self, target: int, message: Message) -> Message | None:
+        return None if self._is_withheld(message) else message
+
+    def _receive(self, source: int, packet: bytes) -> None:
+        # With the others' votes, the engine would relay certificates that contain its own vote.
+        if not self._is_withheld(self.world.net.decode_packet(packet)):
+            self.node.on_packet(source, packet)
+
+    def _is_withheld(self, message: Message | None) -> bool:
+        return isinstance(message, Vote) and message.kind is self.withheld
 
 
 class Liar(EngineActor):
@@ -224,6 +243,7 @@ ACTORS: Final[dict[str, Callable[[World, int], Actor]]] = {
     "equivocator": Equivocator,
     "twins": Twins,
     "withholder": Withholder,
+    "abstainer": Abstainer,
     "liar": Liar,
     "false server": FalseServer,
     "staller": Staller,

@@ -23,9 +23,12 @@ that Byzantine keys sign. It shares no logic with the engine. A violation names 
     H    No honest node halts.
     LIVE After healing, every core node finalizes a new transaction in bounded time.
     STALL Validators that serve blocks slowly and stop voting delay finality only briefly.
+    FOLLOW While traffic lasts on a healed network, every core node keeps up with the chain.
+    JOIN A new node catches up from a single honest peer.
+    SERVE Every run of blocks that a node has stored between two finalizations fits into a segment.
 
-I10 is also checked by the ``Fetcher`` (fetches) and the ``Timeline`` (events). I11, LIVE and
-STALL are checked in :mod:`tests.consensus.simulation.simulation`.
+I10 is also checked by the ``Fetcher`` (fetches) and the ``Timeline`` (events). I11, LIVE, STALL,
+FOLLOW and JOIN are checked in the phases of :mod:`tests.consensus.simulation.simulation`.
 """
 
 from __future__ import annotations
@@ -40,7 +43,7 @@ from unittest.mock import patch
 import msgspec
 from msgspec.structs import replace
 
-from consensus import ports
+from consensus import blocks, ports
 from consensus.messages import Certificate, CertificateMessage, Proposal, Status
 from consensus.ports import Restored, Timer
 from ledger.block import Header, block_hash
@@ -500,6 +503,22 @@ class Checker:
         items = container_items(process.replica)
         if items > ENGINE_ITEMS_MAX * max(BASE_VALIDATOR_COUNT, size) // BASE_VALIDATOR_COUNT:
             raise Violation("I10", f"engine of node {node.index} holds {items} items")
+
+
+def check_stored_runs(process: Process) -> None:
+    """SERVE: a peer would accept each run of blocks that a node has stored."""
+    chain = process.components.chain
+    first_height = 1
+    size_bytes = 0
+    for height in range(1, chain.head().height + 1):
+        size_bytes += chain.require_executed(height).header.body_bytes
+        is_too_long = height - first_height >= blocks.UNREQUESTED_HEIGHTS_MAX
+        if is_too_long or size_bytes > blocks.SEGMENT_BYTES_MAX:
+            run = f"blocks {first_height} to {height}, with {size_bytes} bytes"
+            raise Violation("SERVE", f"node {process.node.index} cannot serve {run}")
+        if chain.certificate(height) is not None:
+            first_height = height + 1
+            size_bytes = 0
 
 
 def container_items(root: object) -> int:

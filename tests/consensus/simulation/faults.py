@@ -118,9 +118,8 @@ class Faults:
         outside: list[int] = []
         for index in self._random.sample(honest, len(honest)):
             failed_with_node = failed | {names[index]}
-            if names[index] not in failed and all(
-                has_quorum_without(each, failed_with_node) for each in sets
-            ):
+            may_fail = names[index] not in failed and names[index] != self._options.gateway
+            if may_fail and all(has_quorum_without(each, failed_with_node) for each in sets):
                 failed = failed_with_node
                 outside.append(index)
         return outside

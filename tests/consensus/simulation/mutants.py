@@ -19,6 +19,7 @@ from unittest.mock import patch
 import msgspec
 
 from consensus import engine, rules, views
+from consensus.blocks import BlockTree, KnownBlock
 from consensus.catchup import CatchUp
 from consensus.engine import Engine
 from consensus.epochs import Replica
@@ -234,6 +235,8 @@ class Mutant:
     """A scenario that detects the bug. If it is set, no random seeds are run."""
     also: Replacement | None = None
     """A second patch, which removes a safeguard that would otherwise mask the bug."""
+    needs_long_run: bool = False
+    """Whether to search in the long runs, which are much slower, instead of the other ones."""
 
 
 MUTANTS: Final = (
@@ -332,6 +335,28 @@ MUTANTS: Final = (
         "STALL",
         applies_to=lambda options: has_actor("staller", options) and is_cheap(options),
     ),
+    Mutant(
+        "time gap does not grow",
+        (rules, "TIME_BITS", 0),
+        "FOLLOW JOIN SERVE",
+        applies_to=lambda options: has_actor("abstainer", options) and options.delta_ms <= 20,
+        needs_long_run=True,
+    ),
+    Mutant(
+        "finalizations not kept with their blocks",
+        (KnownBlock, "finalization", property(do_nothing, do_nothing)),
+        "FOLLOW JOIN SERVE",
+        applies_to=lambda options: options.absences > 0 and options.delta_ms <= 20,
+        also=(BlockTree, "fits_segments", lambda *_: True),
+        needs_long_run=True,
+    ),
+    Mutant(
+        "finalizations not passed on to observers",
+        (Engine, "_announce", do_nothing),
+        "FOLLOW LIVE",
+        applies_to=lambda options: options.gateway != "" and options.observers > 1,
+        needs_long_run=True,
+    ),
     Mutant("no retransmission", (Engine, "_retry", do_nothing), "LIVE"),
     Mutant(
         "no relay",
@@ -397,7 +422,8 @@ MUTANTS: Final = (
         scenario=scenarios.test_a_lagging_node_learns_promptly_that_its_epoch_has_ended,
     ),
 )
-"""All mutants. The test suite requires that each is detected."""
+"""All mutants. ``make simulate ARGS=--mutants`` requires that each is detected. The test suite
+leaves out those that need a long run, and has scenarios for them in ``test_catching_up``."""
 
 
 class Finding(NamedTuple):
@@ -423,7 +449,8 @@ def find(mutant: Mutant) -> Finding:
             except (AssertionError, Violation) as error:
                 return Finding(mutant.name, name, 0, None, str(error).split("\n", 1)[0])
             return Finding(mutant.name, "", 0, None, "the scenario passed")
-        applicable = (options for options in map(expand, count()) if mutant.applies_to(options))
+        runs = (each for each in map(expand, count()) if each.is_long == mutant.needs_long_run)
+        applicable = filter(mutant.applies_to, runs)
         seen: set[str] = set()
         for number, options in enumerate(islice(applicable, mutant.seeds_max), 1):
             result = run(options)

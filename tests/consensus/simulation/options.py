@@ -11,7 +11,7 @@ the second commercial validator.
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from random import Random
 from typing import Final
 
@@ -64,6 +64,9 @@ LEADER_FAULTS: Final = (
     "alternating",
 )
 """Names of the lasting faults in :mod:`tests.consensus.simulation.leaders`."""
+
+LONG_RUN_EVERY: Final = 4
+"""One seed in this many gives a *long run*, unless its network is large or cannot be live."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,11 +139,50 @@ class Options:
     faulty_leaders: tuple[tuple[str, str], ...] = ()
     """Pairs of an honest validator's name and its fault from ``LEADER_FAULTS``. The fault outlasts
     the healing if the validator is outside the core."""
+    is_long: bool = False
+    """Whether the node's limits are small, and traffic goes on after healing."""
+    absences: int = 0
+    """Number of times that a node is away during that traffic, for longer than the limits."""
+    gateway: str = ""
+    """Name of the only validator that the observers reach, through the first of them. If it is
+    empty, all nodes are connected to each other."""
+    observer_layout: str = "line"
+    """How the observers behind the gateway are connected: in a "line", a "ring" or a "mesh"."""
 
 
 def expand(seed: int) -> Options:
     """Return the options for a seed."""
     random = Random(seed * 2 + 1)
+    options = _draw_options(seed, random)
+    is_large = options.government + options.commercial >= LARGE_NETWORK_SIZE
+    if seed % LONG_RUN_EVERY or is_large or options.whole_chamber:
+        return options
+    return _make_long(options, random)
+
+
+def _make_long(options: Options, random: Random) -> Options:
+    """Add the situations of :mod:`tests.consensus.simulation.long_runs`."""
+    byzantine = dict(options.byzantine)
+    if random.random() < 0.5:
+        byzantine = dict.fromkeys(byzantine, "abstainer")
+    if random.random() < 0.6:
+        names = validator_names(options.government, options.commercial)
+        options = replace(
+            options,
+            observers=random.randint(1, 4),
+            gateway=random.choice([name for name in names if name not in byzantine]),
+            observer_layout=random.choice(("line", "line", "ring", "mesh")),
+        )
+    return replace(
+        options,
+        is_long=True,
+        absences=random.choice((0, 1, 1, 2)),
+        byzantine=tuple(byzantine.items()),
+        real_signatures=False,
+    )
+
+
+def _draw_options(seed: int, random: Random) -> Options:
     government, commercial = random.choices(
         list(CHAMBER_SIZE_WEIGHTS), list(CHAMBER_SIZE_WEIGHTS.values())
     )[0]

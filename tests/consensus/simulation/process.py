@@ -115,7 +115,6 @@ class Process:
         """Number of effects after which the process crashes, or None if no crash is planned."""
         self.world = world
         self.node = node
-        self.peers = tuple(peer for peer in world.node_indexes if peer != node.index)
         self._boot_ms = world.timeline.now_ms
         self._effects: deque[ports.Effect] = deque()
         self._is_running = False
@@ -124,6 +123,10 @@ class Process:
         self.fetcher = Fetcher(self)
         self._validating: set[Digest] = set()
         self._is_executing = False
+
+    @property
+    def peers(self) -> tuple[int, ...]:
+        return self.world.peers_of[self.node.index]
 
     # --- Lifecycle and inputs ---------------------------------------------------------------------
 
@@ -170,7 +173,8 @@ class Process:
         elif isinstance(message, ConsensusMessage):
             self.feed(ports.Received(self.world.peer_ids[source], message))
         elif isinstance(message, TransactionBatch):
-            self.add_transactions(message.wires, gossip=False)
+            member = self.replica.config.validators.index_of_node(self.world.peer_ids[source])
+            self.add_transactions(message.wires, gossip=member is None)
         elif isinstance(message, GetTransactions | GetBlock | GetChain):
             self.send((source,), self.components.sync_server.respond(message))
         elif isinstance(message, Response):
@@ -465,7 +469,7 @@ class Fetcher:
         self._last_request_id += 1
         message = replace(request.message, request_id=self._last_request_id)
         if isinstance(message, GetChain):
-            message = replace(message, count=PAGE_BLOCKS)
+            message = replace(message, count=min(message.count, PAGE_BLOCKS))
         self._pending[self._last_request_id] = task, request.peer
         self._process.send((self._process.world.peer_indexes[request.peer],), message)
         self._process.after(task.request_timeout_ms, self._on_timeout, self._last_request_id)

@@ -163,7 +163,7 @@ class Puppet:
         self.index = index
         self.random: Random = world.random
         self.conspiracy = world.conspiracy
-        self.peers = tuple(peer for peer in world.node_indexes if peer != index)
+        self.peers = world.peers_of[index]
         self._sign = world.signer(index)
         self._led_views: set[tuple[Epoch, View]] = set()
         self._seen_values: set[tuple[Epoch, View, Digest]] = set()

@@ -3,17 +3,20 @@
 1. Safety: clients, Byzantine actors and faults are active for ``safety_ms``. Only the safety
    invariants are checked.
 2. Liveness: the faults end for the *core*, a set of nodes that includes an honest quorum. Other
-   nodes stay faulty. Every core node must finalize a new transaction within :data:`LIVENESS_MS`.
+   nodes stay faulty. Every core node must finalize a new transaction within ``LIVENESS_MS``.
    This phase is skipped if an entire chamber is Byzantine, because a chamber can halt the chain.
-3. Stalling: if some validators are stallers, a core validator falls behind, and they stop voting
+3. In a long run, traffic goes on while nodes are away or votes are withheld (see ``long_runs``).
+4. Stalling: if some validators are stallers, a core validator falls behind, and they stop voting
    when it returns. The next transaction must be final after a short delay for each staller.
-4. Silence: if all nodes are honest and healthy, the idle network must stop sending messages.
+5. Silence: if all nodes are honest and healthy, the idle network must stop sending messages.
+6. Joining: a new node must catch up from one core node.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from typing import Final
 from unittest.mock import patch
@@ -21,16 +24,21 @@ from unittest.mock import patch
 from consensus.catchup import FETCH_BY_HASH_MAX
 from consensus.ports import PeerId
 from tests.consensus.simulation.byzantine import Staller
-from tests.consensus.simulation.checker import Violation, check_light_client
+from tests.consensus.simulation.checker import Violation, check_light_client, check_stored_runs
 from tests.consensus.simulation.faults import Faults
 from tests.consensus.simulation.hardware import Timeline
+from tests.consensus.simulation.limits import small_limits
+from tests.consensus.simulation.liveness import (
+    LIVENESS_MS,
+    STALL_MS,
+    describe_node,
+    require_newcomer_catches_up,
+    require_progress,
+)
+from tests.consensus.simulation.long_runs import LongRun
 from tests.consensus.simulation.options import Options
 from tests.consensus.simulation.workload import Governance, Workload
 from tests.consensus.simulation.world import World
-
-LIVENESS_MS: Final = 60_000
-"""Time allowed for finality after healing. It covers catching up and two consecutive failed leaders
-at the longest view duration of 16 s. Half of the runs need less than 2 s."""
 
 RETURN_MS: Final = 2_000
 """Time from the start of the stallers' attack until the validator that is behind returns."""
@@ -38,10 +46,6 @@ RETURN_MS: Final = 2_000
 RECOVERY_MS: Final = 12_000
 """Time allowed for finality after that validator returns, if every peer serves it honestly. It
 covers catching up and the views of the leaders that have stopped voting."""
-
-STALL_MS: Final = 5_000
-"""Further time allowed for each staller. It is not derived from the fetch's own limits, so that a
-fetch that waits longer for a peer is detected."""
 
 QUIESCE_MS: Final = 20_000
 """Time allowed for an idle chain to publish its last state root and become silent."""
@@ -101,6 +105,7 @@ def run(
             patch("ledger.instruments.governance.verify", world.universe.verify),
             patch("node.blocks.validation.log", _NullLogger()),
             patch("node.sync.fetches.log", _NullLogger()),
+            small_limits() if options.is_long else nullcontext(),
         ):
             run_phases(world, result)
     except Violation as violation:
@@ -144,56 +149,37 @@ def run_phases(world: World, result: Result) -> None:
         return
     faults.heal()
     healed_at_ms = world.timeline.now_ms
-    _require_progress(world, workload, faults.core)
+    require_progress(world, workload, faults.core)
     result.healed_ms = world.timeline.now_ms - healed_at_ms
+    if world.options.is_long:
+        LongRun(world, workload, faults.core).run()
     if "staller" in world.byzantine.values():
         _leave_behind_and_stall(world, workload, faults.core)
     are_all_healthy = not world.byzantine and len(faults.core) == len(world.nodes)
     if world.options.rejoins and are_all_healthy:
         _require_rejoins(world)
-        _require_progress(world, workload, faults.core)
+        require_progress(world, workload, faults.core)
     for index, process in world.running().items():
         if index in faults.core:
             world.checker.check_acknowledged(process)
     _check_light_client(world)
     if are_all_healthy:
         _require_silence(world)
-
-
-def _require_progress(world: World, workload: Workload, core: tuple[int, ...]) -> None:
-    """LIVE: a new transaction becomes final on all core nodes."""
-    world.timeline.wait(world.random.randint(0, 1_000))
-    transaction_id = workload.submit(world.random.choice(core))
-
-    def lagging_nodes() -> Iterator[int]:
-        running = world.running()
-        return (
-            i
-            for i in core
-            if i not in running or not running[i].components.has_executed(transaction_id)
-        )
-
-    def is_final_everywhere() -> bool:
-        return transaction_id in world.checker.acknowledged and next(lagging_nodes(), None) is None
-
-    if not world.timeline.wait(LIVENESS_MS, is_final_everywhere):
-        states = "; ".join(_describe_node(world, index) for index in core)
-        raise Violation(
-            "LIVE", f"core nodes {list(lagging_nodes())} lack the new transaction: {states}"
-        )
+    require_newcomer_catches_up(world, world.random.choice(faults.core))
+    for process in world.running().values():
+        check_stored_runs(process)
 
 
 def _leave_behind_and_stall(world: World, workload: Workload, core: tuple[int, ...]) -> None:
     """Stop a core validator until it needs chain segments, and then let the stallers attack."""
-    members = world.checker.sets[max(world.checker.sets)]
-    validators = [world.peer_indexes[PeerId(member.node_key)] for member in members]
+    validators = world.validator_indexes()
     behind, other = world.random.sample([index for index in validators if index in core], 2)
     world.crash(world.nodes[behind], "to fall behind")
     for _ in range(world.random.randint(FETCH_BY_HASH_MAX, 3 * FETCH_BY_HASH_MAX)):
         if not _finalize_transaction(world, workload, other, RECOVERY_MS):
             break  # The quorum may need this validator even while the stallers vote.
     require_progress_despite_stallers(world, workload, behind, other)
-    _require_progress(world, workload, core)
+    require_progress(world, workload, core)
 
 
 def require_progress_despite_stallers(
@@ -216,7 +202,7 @@ def require_progress_despite_stallers(
     limit_ms = RECOVERY_MS + STALL_MS * len(stallers)
     if not _finalize_transaction(world, workload, other, limit_ms):
         tactics = [staller.tactic for staller in stallers]
-        states = "; ".join(_describe_node(world, index) for index in (behind, other))
+        states = "; ".join(describe_node(world, index) for index in (behind, other))
         raise Violation("STALL", f"no new transaction final in {limit_ms} ms: {states}; {tactics}")
 
 
@@ -246,20 +232,7 @@ def _require_rejoins(world: World) -> None:
             return status.own_index is not None and not status.quarantined
 
         if not world.timeline.wait(LIVENESS_MS, is_voting):
-            raise Violation("LIVE", f"the quarantine did not end: {_describe_node(world, index)}")
-
-
-def _describe_node(world: World, index: int) -> str:
-    """Describe a node's consensus state, for the message of a violation."""
-    process = world.nodes[index].process
-    if process is None or not process.is_alive:
-        return f"{index} is down"
-    status = process.replica.status()
-    return (
-        f"{index} in view {status.view}, final {status.finalized_height} of view"
-        f" {status.final_block_view}, certified {status.decided_view}, executed"
-        f" {status.executed_height} (active: {status.active}, quarantined: {status.quarantined})"
-    )
+            raise Violation("LIVE", f"the quarantine did not end: {describe_node(world, index)}")
 
 
 def _check_light_client(world: World) -> None:

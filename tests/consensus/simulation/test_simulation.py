@@ -10,7 +10,7 @@ import sys
 from concurrent.futures import ProcessPoolExecutor
 from dataclasses import replace
 from functools import cache, partial
-from itertools import count, islice
+from itertools import islice
 from pathlib import Path
 
 import pytest
@@ -22,11 +22,12 @@ from tests.consensus.simulation.options import Options, expand
 from tests.consensus.simulation.simulation import Result, run
 
 SEEDS = 200
-"""Number of seeds in the test suite. ``make simulate SEEDS=0..2000`` runs more."""
+"""The test suite runs the seeds below this, but only a few of their long runs.
+``make simulate SEEDS=0..2000`` runs more."""
 
 CHUNKS = 8
 
-DETERMINISM_SEEDS = (1, 2, 3, 4, 5)
+DETERMINISM_SEEDS = (1, 2, 3, 5, 6)
 
 
 @cache
@@ -39,11 +40,8 @@ def run_cached(seed: int) -> Result:
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("chunk", range(CHUNKS))
 def test_runs_are_safe_under_faults_and_live_after_healing(chunk: int) -> None:
-    failures = [
-        explain(each)
-        for each in map(run_cached, range(chunk, SEEDS, CHUNKS))
-        if each.invariant is not None
-    ]
+    seeds = [seed for seed in range(chunk, SEEDS, CHUNKS) if not expand(seed).is_long]
+    failures = [explain(each) for each in map(run_cached, seeds) if each.invariant is not None]
     assert not failures, "\n" + "\n".join(failures)
 
 
@@ -90,12 +88,33 @@ def test_printing_the_trace_does_not_change_the_run() -> None:
 @pytest.mark.timeout(1800)
 def test_random_runs_include_set_changes_and_equivocation_evidence() -> None:
     """Otherwise the invariants about them would hold vacuously."""
-    changing = (each for each in map(expand, count()) if each.change_every_ms)
+    short_runs = [each for each in map(expand, range(SEEDS)) if not each.is_long]
+    changing = (each for each in short_runs if each.change_every_ms)
     results = [run_cached(options.seed) for options in islice(changing, 30)]
     assert sum(each.epochs for each in results) >= 5
     assert sum(each.coverage["set changed as planned"] for each in results) >= 2
-    equivocating = (each for each in map(expand, count()) if "equivocator" in str(each))
+    equivocating = (each for each in short_runs if "equivocator" in str(each))
     assert any(run_cached(options.seed).evidence for options in islice(equivocating, 12))
+
+
+@pytest.mark.simulation
+@pytest.mark.timeout(1800)
+def test_long_runs_pass_and_produce_each_of_their_situations() -> None:
+    missing = {
+        "absence beyond the limits",
+        "crash while catching up",
+        "observers in a line",
+        "needed votes withheld",
+        "long run of unfinalized blocks",
+        "newcomer caught up",
+    }
+    for options in map(expand, range(SEEDS)):
+        is_small = options.government + options.commercial == 4
+        if missing and options.is_long and is_small:
+            result = run(options)
+            assert result.invariant is None, explain(result)
+            missing -= {*result.coverage, *result.faults}
+    assert not missing
 
 
 # --- Mutants --------------------------------------------------------------------------------------
@@ -103,7 +122,9 @@ def test_random_runs_include_set_changes_and_equivocation_evidence() -> None:
 
 @pytest.mark.simulation
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
+@pytest.mark.parametrize(
+    "mutant", [each for each in MUTANTS if not each.needs_long_run], ids=lambda mutant: mutant.name
+)
 def test_mutant_is_detected(mutant: Mutant) -> None:
     """Each injected bug violates an invariant in a random run or fails a scenario."""
     finding = find(mutant)

@@ -24,6 +24,12 @@ GAP_MS: Final = (1_000, 6_000)
 SHORT_LIVED_PROBABILITY: Final = 0.3
 """Probability that a transaction is followed by another that expires while it is gossiped."""
 
+TRAFFIC_EVERY_MS: Final = 45
+"""Interval between the transfers of steady traffic. It is just below the minimum block interval."""
+
+TRAFFIC_PENDING_MAX: Final = 12
+"""Number of pending transactions at which steady traffic pauses, so that no backlog builds up."""
+
 
 class Workload:
     """Submits bursts of transactions to random honest nodes, until ``is_stopped`` is set."""
@@ -72,6 +78,26 @@ class Workload:
             return
         every_ms = self._world.options.transaction_every_ms
         self._world.timeline.after(self._random.randint(1, 2 * every_ms), self._submit_next)
+
+
+class Traffic:
+    """Keeps the chain busy with transfers to one node, until ``is_stopped`` is set."""
+
+    def __init__(self, world: World, index: int) -> None:
+        self.is_stopped = False
+        self.index = index
+        """The node that receives the transfers."""
+        self._world = world
+        self._workload = Workload(world)
+        self._submit_next()
+
+    def _submit_next(self) -> None:
+        if self.is_stopped:
+            return
+        process = self._world.nodes[self.index].process
+        if process is not None and len(process.components.mempool) < TRAFFIC_PENDING_MAX:
+            self._workload.submit(self.index)
+        self._world.timeline.after(TRAFFIC_EVERY_MS, self._submit_next)
 
 
 # --- Governance -----------------------------------------------------------------------------------

@@ -63,13 +63,18 @@ class World:
             self.universe, frozenset(self._keys[index].public_key for index in self.byzantine)
         )
         self.net = Network(timeline, self.random)
-        self.node_indexes: Final = tuple(range(len(validators) + options.observers))
+        self.node_indexes = tuple(range(len(validators) + options.observers))
         owners = [*self.names, *(f"of observer {i}" for i in range(options.observers))]
         self.peer_ids = [PeerId(self.universe.key_pair(f"node {o}").public_key) for o in owners]
         self.peer_indexes = {peer: index for index, peer in enumerate(self.peer_ids)}
         self._leader_order = cache(
             lambda e: leader_order(self.universe.chain_id, e, self.checker.sets[e])
         )
+        self.peers_of = {
+            index: tuple(other for other in self.node_indexes if self._are_peers(index, other))
+            for index in self.node_indexes
+        }
+        """The nodes that each node is configured to connect to."""
         self._disconnected: set[tuple[int, int]] = set()
         self.conspiracy = Conspiracy(self)
         self.nodes: dict[int, Node] = {}
@@ -100,6 +105,11 @@ class World:
         return max(
             self.running().values(), key=lambda p: p.components.progress.height, default=None
         )
+
+    def validator_indexes(self) -> list[int]:
+        """Return the indexes of the nodes in the newest validator set."""
+        members = self.checker.sets[max(self.checker.sets)]
+        return [self.peer_indexes[PeerId(member.node_key)] for member in members]
 
     def find_block(self, digest: Digest) -> Block | None:
         """Return a complete block if any running honest node has it."""
@@ -166,6 +176,20 @@ class World:
             elif not self.universe.validators.size <= index < len(self._keys):
                 self.boot(self.nodes[index])
 
+    def add_observer(self, peer: int) -> int:
+        """Start a new observer that has a reliable link to one peer, and return its index."""
+        index = len(self.node_indexes)
+        peer_id = PeerId(self.universe.key_pair(f"node of newcomer {index}").public_key)
+        self.node_indexes += (index,)
+        self.peer_ids.append(peer_id)
+        self.peer_indexes[peer_id] = index
+        self.peers_of[index] = (peer,)
+        self.peers_of[peer] += (index,)
+        self._add_node(index)
+        self.net.heal((index, peer), self.options.delta_ms)
+        self.boot(self.nodes[index])
+        return index
+
     def boot(self, node: Node) -> None:
         """Start a node's process from its disk, if it is down."""
         if node.is_up:
@@ -213,7 +237,7 @@ class World:
     def set_connected(self, one: int, other: int, *, connected: bool) -> None:
         """Open or close the connection between two nodes, and notify both."""
         pair = (min(one, other), max(one, other))
-        if connected == (pair not in self._disconnected):
+        if other not in self.peers_of[one] or connected == (pair not in self._disconnected):
             return
         self._disconnected ^= {pair}
         if self._is_up(one) and self._is_up(other):
@@ -229,9 +253,9 @@ class World:
         return index in self.actors or self.nodes[index].is_up
 
     def _notify_peers(self, index: int, *, is_up: bool) -> None:
-        for peer in self.node_indexes:
+        for peer in self.peers_of[index]:
             pair = (min(index, peer), max(index, peer))
-            if peer != index and pair not in self._disconnected and self._is_up(peer):
+            if pair not in self._disconnected and self._is_up(peer):
                 self._notify(peer, index, is_up=is_up)
 
     def _notify(self, listener: int, peer_index: int, *, is_up: bool) -> None:
@@ -241,6 +265,20 @@ class World:
             node.process.feed(event(self.peer_ids[peer_index]))
 
     # --- Construction -----------------------------------------------------------------------------
+
+    def _are_peers(self, one: int, other: int) -> bool:
+        options = self.options
+        low, high = sorted((one, other))
+        first_observer = len(self._keys)
+        if low == high:
+            return False
+        if not options.gateway or high < first_observer:
+            return True
+        if low < first_observer:
+            return (low, high) == (self.names[options.gateway], first_observer)
+        are_ends = (low, high) == (first_observer, self.node_indexes[-1])
+        are_adjacent = high == low + 1 or (are_ends and options.observer_layout == "ring")
+        return are_adjacent or options.observer_layout == "mesh"
 
     def _add_node(self, index: int) -> None:
         if index in self.byzantine:
