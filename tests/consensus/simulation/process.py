@@ -300,9 +300,7 @@ class Process:
                 self.fetcher.start(effect.block_hash, fetch)
             case ports.FetchChain():
                 world.coverage["chain segment fetched"] += 1
-                self.fetcher.start(
-                    "chain", ChainFetch(components.fetch_context, effect, self.now_ms())
-                )
+                self.fetcher.start_chain_fetch(effect)
             case ports.Finalize():
                 world.checker.on_finalized(node, effect)
                 if len(effect.blocks) > 1:
@@ -464,6 +462,16 @@ class Fetcher:
         self._tasks[key] = FetchTask(self._process, fetch, finish)
         self._tasks[key].poll()
 
+    def start_chain_fetch(self, effect: ports.FetchChain) -> None:
+        """Start a chain fetch. As in production, one with a target replaces one without."""
+        if "certified chain" in self._tasks:
+            return
+        if effect.target is not None and "claimed chain" in self._tasks:
+            self._tasks["claimed chain"].cancel()
+        process = self._process
+        fetch = ChainFetch(process.components.fetch_context, effect, process.now_ms())
+        self.start("claimed chain" if effect.target is None else "certified chain", fetch)
+
     def send_request(self, task: FetchTask, request: PeerRequest) -> None:
         """Send a request. The task later receives the response, or None after a timeout."""
         self._last_request_id += 1
@@ -529,6 +537,10 @@ class FetchTask:
             self._on_done()
         else:
             self._process.after(fetch.wake_ms - now_ms, self._on_wakeup, self._poll_count)
+
+    def cancel(self) -> None:
+        """End the fetch. It is removed at its next wake-up."""
+        self._fetch.is_done = True
 
     def _on_wakeup(self, number: int) -> None:
         if number == self._poll_count:  # No response has arrived since this wake-up was scheduled.
