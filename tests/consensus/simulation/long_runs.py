@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from consensus.rules import EXECUTION_LAG_MAX
+from consensus.rules import EXECUTION_LAG_MAX, time_gap_ms
 from ledger.instruments.governance import SetParameters
 from ledger.validators import VoteKind
 from tests.consensus.simulation.byzantine import Abstainer
@@ -30,9 +30,11 @@ from tests.consensus.simulation.world import World
 ABSENCE_BLOCKS: Final = (SEGMENT_BLOCKS + CERTIFICATE_VIEWS, 2 * SEGMENT_BLOCKS)
 """Fewest and most blocks that an absent node misses."""
 
-WITHHOLDING_MS: Final = (5_000, 40_000)
-"""Shortest and longest time for which votes are withheld. Without the time gap, the leaders of a
-fast network would fill a segment in 7 s."""
+WITHHOLDING_MS_MAX: Final = 600_000
+"""Longest time for which FINALIZE votes are withheld. Failed views make a run grow slowly."""
+
+RETURNING_EXECUTION_MS: Final = (1, 20)
+"""Least and most time in which a returning node executes a block. The chain moves on meanwhile."""
 
 FOLLOW_BLOCKS: Final = 20
 """Number of new blocks after which the nodes that have caught up are checked again."""
@@ -97,7 +99,10 @@ class LongRun:
                 abstainer.withheld = withheld
 
         withhold(kind)
-        world.timeline.wait(self._random.randint(*WITHHOLDING_MS))
+        if kind is VoteKind.FINALIZE:
+            self._grow_unfinalized_run()
+        else:
+            world.timeline.wait(self._random.randint(2_000, 20_000))
         if execution_lag(world) > 2 * EXECUTION_LAG_MAX:
             world.coverage["long run of unfinalized blocks"] += 1
         if self._random.random() < 0.5:
@@ -109,6 +114,21 @@ class LongRun:
             world.boot(node)
         self._require_following()
         withhold(None)
+
+    def _grow_unfinalized_run(self) -> None:
+        """Wait until the time gap is long, or until more blocks than a segment holds are made."""
+        world = self._world
+        gap_ms = self._random.choice((1_000, 4_000, 16_000))
+        last_height = len(world.checker.chain) + SEGMENT_BLOCKS + EXECUTION_LAG_MAX
+        replica = world.running()[self._traffic.index].replica
+
+        def is_long_enough() -> bool:
+            tip = world.checker.headers[replica.tip]
+            return (
+                tip.height > last_height or time_gap_ms(tip.height - tip.executed_height) > gap_ms
+            )
+
+        world.timeline.wait(WITHHOLDING_MS_MAX, is_long_enough)
 
     def _keep_a_node_away(self) -> None:
         """Stop or disconnect a node while the chain grows, and then let it catch up."""
@@ -130,6 +150,7 @@ class LongRun:
             world.timeline.after(self._random.randint(0, 8_000), self._end_epoch)
         if self._grow_chain(self._random.randint(*ABSENCE_BLOCKS)):
             world.coverage["absence beyond the limits"] += 1
+        node.execution_ms = self._random.randint(*RETURNING_EXECUTION_MS)
         world.net.cut(cut_before)
         world.reconnect_all()
         world.boot(node)

@@ -339,7 +339,7 @@ MUTANTS: Final = (
         "time gap does not grow",
         (rules, "TIME_BITS", 0),
         "FOLLOW JOIN SERVE",
-        applies_to=lambda options: has_actor("abstainer", options) and options.delta_ms <= 20,
+        applies_to=partial(has_actor, "abstainer"),
         needs_long_run=True,
     ),
     Mutant(
