@@ -6,7 +6,7 @@
 * :mod:`~mbi.bench.run` runs one stage after another, and :mod:`~mbi.bench.search` chooses the
   stages that find the knee of the curve.
 * :mod:`~mbi.bench.generator` sends the load of one stage, using :mod:`~mbi.bench.http`, and fills a
-  :mod:`~mbi.bench.recording` with the outcomes.
+  :mod:`~mbi.bench.recording` with the outcomes that :mod:`~mbi.bench.reader` finds in the blocks.
 * :mod:`~mbi.bench.usage` samples the CPU time, and :mod:`~mbi.bench.bottleneck` uses the samples
   to decide what limited the throughput.
 * :mod:`~mbi.bench.integrity` verifies afterwards that the nodes agree and the balances are right.

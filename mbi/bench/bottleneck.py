@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
+from mbi.bench.load import CONNECTIONS_PER_NODE
 from mbi.bench.recording import OVERLOAD_CODES, RATE_LIMIT_CODES, REJECTED_SHARE_MAX, Recording
 from mbi.bench.usage import compare_nodes, usable_cores
 
@@ -21,6 +22,11 @@ ERROR_SHARE_MAX: Final = 0.05
 """If a larger share of the transactions ends in an error, no bottleneck can be named."""
 OTHER_PROGRAMS_MAX: Final = 0.1
 """The share of a saturated machine that other programs can use without spoiling the result."""
+
+_TRUST_ADVICE: Final = (
+    "Check that this machine is in http.trusted_clients on the nodes, which otherwise delay its "
+    "requests."
+)
 
 
 class CpuUse(NamedTuple):
@@ -87,13 +93,16 @@ def cpu_use(recording: Recording) -> CpuUse:
     )
 
 
-def find_bottleneck(recording: Recording, cpu: CpuUse, *, is_capacity: bool) -> Bottleneck:
+def find_bottleneck(
+    recording: Recording, cpu: CpuUse, *, is_capacity: bool, has_urls: bool = False
+) -> Bottleneck:
     """Name the limit on the throughput of a stage.
 
     Args:
         recording: The measurements of the stage.
         cpu: The CPU use during the stage.
         is_capacity: Whether a search has shown that more load does not raise the throughput.
+        has_urls: Whether the user named the nodes, which then may not trust this machine.
 
     Returns:
         The bottleneck, with a sentence for the user.
@@ -107,6 +116,8 @@ def find_bottleneck(recording: Recording, cpu: CpuUse, *, is_capacity: bool) -> 
         )
     if recording.is_interrupted:
         return Bottleneck("unknown", "Not known, because the run was interrupted.")
+    if recording.describe_generator_limit():
+        return _explain_generator_limit(recording, has_urls=has_urls)
     errors = sent - len(recording.succeeded_s) - recording.count_rejections(OVERLOAD_CODES)
     has_many_errors = errors > ERROR_SHARE_MAX * sent
     # The benchmark's payments are all valid, so even one that failed in a block spoils the result.
@@ -126,10 +137,30 @@ def find_bottleneck(recording: Recording, cpu: CpuUse, *, is_capacity: bool) -> 
             "The nodes or the network between them. The nodes rejected transactions because too "
             "many were pending. Check the disks, the links and the nodes' CPU limits.",
         )
-    return _explain_unknown(cpu, may_need_more_load=not (is_overloaded or is_capacity))
+    return _explain_unknown(
+        cpu, may_need_more_load=not (is_overloaded or is_capacity), has_urls=has_urls
+    )
 
 
-def _explain_unknown(cpu: CpuUse, *, may_need_more_load: bool) -> Bottleneck:
+def _explain_generator_limit(recording: Recording, *, has_urls: bool) -> Bottleneck:
+    """Say why the load generator did not keep up, and what the user can do."""
+    sentences = ["The load generator, so the nodes may be faster."]
+    if recording.lacks_connections:
+        sentences.append(
+            f"Its {CONNECTIONS_PER_NODE} connections to each node mostly waited for the round "
+            "trip. Use a larger --batch, name more nodes with --url, or run it closer to them."
+        )
+    if recording.is_reader_behind:
+        sentences.append(
+            "It read the blocks late, which counts as latency. Run it on an idle machine with a "
+            "fast link, within a round trip of 300 ms of the nodes."
+        )
+        if has_urls:
+            sentences.append(_TRUST_ADVICE)
+    return Bottleneck("load_generator", " ".join(sentences))
+
+
+def _explain_unknown(cpu: CpuUse, *, may_need_more_load: bool, has_urls: bool) -> Bottleneck:
     """Say what was measured, and what the user can check."""
     sentences = [f"Not known. The load generator used {cpu.generator:.0%} of a core."]
     if cpu.nodes:
@@ -139,6 +170,8 @@ def _explain_unknown(cpu: CpuUse, *, may_need_more_load: bool) -> Bottleneck:
         sentences.append(f"The CPU time of {cpu.unmeasured_nodes} of {total} nodes is not known.")
     if may_need_more_load:
         sentences.append("More transactions in flight may raise the throughput.")
+    if has_urls:
+        sentences.append(_TRUST_ADVICE)
     sentences.append(
         "Check the CPU limits of the load generator and of the nodes, the disks and the links."
     )

@@ -10,9 +10,8 @@ late. A slow network therefore cannot hide its delays by slowing down the genera
 as coordinated omission). In a *closed loop*, the generator keeps a fixed number of transactions in
 flight.
 
-Requests are spread over all nodes that respond. The generator learns the outcomes by reading each
-new block from one node, the *watched* node. If that node delivers no block for half a second, all
-nodes are asked, and the first to deliver the block becomes the watched node.
+Requests are spread over all nodes that respond. The generator learns the outcomes from the
+blocks that :mod:`mbi.bench.reader` delivers.
 """
 
 from __future__ import annotations
@@ -29,8 +28,9 @@ import msgspec
 from msgspec import Struct
 
 from ledger.values import format_address
-from mbi.bench.http import HttpConnection, HttpResponse
-from mbi.bench.load import PAYMENTS_PER_READ, WORKLOADS, Load, Plan, Stage
+from mbi.bench.http import RETRY_DELAY_S, HttpConnection, HttpResponse
+from mbi.bench.load import CONNECTIONS_PER_NODE, PAYMENTS_PER_READ, WORKLOADS, Load, Plan, Stage
+from mbi.bench.reader import BlockIds, BlockReader
 from mbi.bench.recording import Recording
 from mbi.bench.target import Target
 from mbi.bench.usage import sample_usage
@@ -38,13 +38,7 @@ from mbi.errors import Unreachable
 from mbi.sdk.steps import JSON, MSGPACK
 from mbi.sdk.urls import NodeUrl
 
-CONNECTIONS_PER_NODE: Final = 16
-"""Number of HTTP connections to each node. With more, requests would only queue in the node. With
-fewer, the generator could be the bottleneck."""
 POLL_INTERVAL_S: Final = 0.05
-RETRY_DELAY_S: Final = 0.2
-TAKEOVER_S: Final = 0.5
-"""If the watched node delivers no block for this long, the other nodes are asked too."""
 HEALTH_INTERVAL_S: Final = 0.5
 HEALTH_TIMEOUT_S: Final = 3.0
 """A node that takes longer than this to report its status gets no load until it recovers."""
@@ -61,16 +55,6 @@ READ_KINDS: Final = ("account", "statement", "proof")
 """The read requests that a workload with reads sends in rotation."""
 
 _SUCCESS_STATUSES: Final = (HTTPStatus.OK.value, HTTPStatus.ACCEPTED.value)
-
-
-class BlockIds(Struct, array_like=True):
-    """A response of ``/v1/blocks/HEIGHT/ids``."""
-
-    height: int
-    time_ms: int
-    ids: list[bytes]
-    failures: list[tuple[int, str]]
-    """The index and the error code of each transaction that failed."""
 
 
 class _Outcome(Struct, gc=False):
@@ -113,7 +97,6 @@ _NO_RESPONSE: Final = _Reply(
     rejections={}, error="no_response", should_try_next=True, retry_after_s=RETRY_DELAY_S
 )
 
-decode_block_ids: Final = msgspec.msgpack.Decoder(BlockIds).decode
 _decode_outcome: Final = msgspec.json.Decoder(_Outcome).decode
 _decode_batch: Final = msgspec.json.Decoder(_Batch).decode
 
@@ -126,10 +109,13 @@ class Generator:
         plan: The parameters of the run.
         load: The signed transactions.
         stage: The load to send.
+        first_height: The first block that can contain transactions of this stage.
     """
 
-    def __init__(self, target: Target, plan: Plan, load: Load, stage: Stage) -> None:
-        self.recording = Recording(stage)
+    def __init__(
+        self, target: Target, plan: Plan, load: Load, stage: Stage, first_height: int
+    ) -> None:
+        self.recording = Recording(stage, round_trips_s=target.round_trips_s)
         self._target = target
         self._plan = plan
         self._load = load
@@ -143,12 +129,10 @@ class Generator:
         """Set when the number of transactions in flight may have fallen, and when the load ends."""
         self._connections: dict[NodeUrl, list[HttpConnection]] = {url: [] for url in target.urls}
         self._unavailable: set[NodeUrl] = set()
-        self._watched = target.urls[0]
-        self._next_height = 0
+        self._reader = BlockReader(target.urls, first_height, self._record_block)
         self._provable: deque[tuple[bytes, int]] = deque(maxlen=PROOF_AGE_BLOCKS)
         """The id and the height of one transaction from each recent block."""
         self._started_s = time.monotonic()
-        self._last_block_s = 0.0
         self._last_response_s = 0.0
         """The last time at which any node responded to a health check or delivered a block."""
 
@@ -157,17 +141,15 @@ class Generator:
         """Time since the start of the load."""
         return time.monotonic() - self._started_s
 
-    async def run(self, first_height: int, on_tick: Callable[[], bool]) -> None:
+    async def run(self, on_tick: Callable[[], bool]) -> None:
         """Send the load, and wait until the network has processed it.
 
         Args:
-            first_height: The first block that can contain transactions of this stage.
             on_tick: Called several times a second. The stage ends at once if it returns False.
 
         Raises:
             Unreachable: No node responds any more. The recording is valid up to that time.
         """
-        self._next_height = first_height
         usage_before = await sample_usage(self._target)
         self._started_s = time.monotonic()
         self.recording.load_s = self._stage.duration_s
@@ -175,12 +157,13 @@ class Generator:
             await _run_until_first_finishes(
                 self._send_load(),
                 self._supervise(on_tick),
-                *map(self._watch_blocks_forever, self._target.urls),
+                self._reader.run(),
                 *map(self._check_health_forever, self._target.urls),
             )
         finally:
             for url in self._target.urls:
                 self._close_connections(url)
+            self.recording.reader_lag_s = self._reader.lag_s
             self.recording.usage = (usage_before, await sample_usage(self._target))
 
     def _end_load_at(self, time_s: float) -> None:
@@ -216,6 +199,8 @@ class Generator:
         connections = {url: HttpConnection(url) for url in urls}
         for url, connection in connections.items():
             self._connections[url].append(connection)
+        with suppress(OSError):  # Otherwise the handshake would count as a payment's latency.
+            await connections[urls[0]].open()
         has_reads = WORKLOADS[self._plan.workload].has_reads
         while numbers := await self._next_request():
             reply = await self._submit(numbers, connections)
@@ -243,6 +228,7 @@ class Generator:
             if due_s > self.elapsed_s:
                 await asyncio.sleep(due_s - self.elapsed_s)
         self.recording.due_s.update(dict.fromkeys(numbers, due_s))
+        self.recording.last_sent_s = self.elapsed_s
         self._load.sent = max(self._load.sent, stop)
         return numbers
 
@@ -338,25 +324,6 @@ class Generator:
 
     # --- Observing --------------------------------------------------------------------------------
 
-    async def _watch_blocks_forever(self, url: NodeUrl) -> None:
-        """Long-poll a node for blocks while it is the watched node, or the next block is late."""
-        with closing(HttpConnection(url)) as connection:
-            while True:
-                until_takeover_s = self._last_block_s + TAKEOVER_S - self.elapsed_s
-                if url is not self._watched and until_takeover_s > 0:
-                    await asyncio.sleep(until_takeover_s)
-                    continue
-                path = f"/v1/blocks/{self._next_height}/ids?timeout=10"
-                try:
-                    response = await connection.request(path, media_type=MSGPACK)
-                    block = decode_block_ids(response.body)
-                except (Unreachable, msgspec.DecodeError):
-                    await asyncio.sleep(RETRY_DELAY_S)
-                    continue
-                if block.height == self._next_height:
-                    self._watched = url
-                    self._record_block(block)
-
     def _record_block(self, block: BlockIds) -> None:
         seen_s = self.elapsed_s
         failures = dict(block.failures)
@@ -374,8 +341,6 @@ class Generator:
                 succeeded_s[number] = seen_s
         if last_sent_id is not None:
             self._provable.append((last_sent_id, block.height))
-        self._next_height += 1
-        self._last_block_s = seen_s
         self._last_response_s = seen_s
         self._has_room.set()
 
@@ -385,7 +350,7 @@ class Generator:
         with closing(HttpConnection(url, HEALTH_TIMEOUT_S)) as connection:
             while True:
                 await asyncio.sleep(HEALTH_INTERVAL_S)
-                is_responding = await _is_responding(connection)
+                is_responding = await self._read_status(url, connection)
                 if is_responding:
                     self._unavailable.discard(url)
                     self._last_response_s = self.elapsed_s
@@ -398,6 +363,17 @@ class Generator:
                     if not is_responding:
                         self._abandon(url)
                 was_responding = is_responding
+
+    async def _read_status(self, url: NodeUrl, connection: HttpConnection) -> bool:
+        """Return whether a node responds. A rate limit is a response, but an error page is not."""
+        try:
+            response = await connection.request("/v1/status")
+            if response.status != HTTPStatus.TOO_MANY_REQUESTS:
+                status = msgspec.json.decode(response.body, type=_Status)
+                self._reader.on_status(url, status.height)
+        except (Unreachable, msgspec.DecodeError):
+            return False
+        return True
 
     def _abandon(self, url: NodeUrl) -> None:
         """Stop waiting for a failed node, so that it does not hold up the load on the others."""
@@ -429,7 +405,8 @@ class Generator:
             stalled_s = self.elapsed_s - last_progress_s
             if stalled_s > STALL_S:
                 pending = await self._largest_mempool_size(default=undecided)
-                if not pending or stalled_s > DRAIN_TIMEOUT_S:
+                are_lost = not pending and not self._reader.has_unread_blocks
+                if are_lost or stalled_s > DRAIN_TIMEOUT_S:
                     recording.left_in_mempool = min(pending, undecided)
                     return
                 await asyncio.sleep(RETRY_DELAY_S)
@@ -443,18 +420,9 @@ class Generator:
             with closing(connection), suppress(Unreachable, msgspec.DecodeError):
                 response = await connection.request("/v1/mempool")
                 sizes.append(msgspec.json.decode(response.body, type=_Mempool).transactions)
+                # The reader must know of the blocks that have emptied this mempool.
+                await self._read_status(url, connection)
         return max(sizes, default=default)
-
-
-async def _is_responding(connection: HttpConnection) -> bool:
-    """Return whether a node responds. A rate limit is a response, but an error page is not."""
-    try:
-        response = await connection.request("/v1/status")
-        if response.status != HTTPStatus.TOO_MANY_REQUESTS:
-            msgspec.json.decode(response.body, type=_Status)
-    except (Unreachable, msgspec.DecodeError):
-        return False
-    return True
 
 
 def _interpret(response: HttpResponse, numbers: range, *, is_batch: bool) -> _Reply:

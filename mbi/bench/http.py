@@ -18,6 +18,7 @@ from mbi.sdk.urls import NodeUrl
 RESPONSE_TIMEOUT_S: Final = 30.0
 """Time after which a node that has not responded is treated as unreachable."""
 CONNECT_TIMEOUT_S: Final = 5.0
+RETRY_DELAY_S: Final = 0.2
 
 _RELEVANT_HEADER: Final = re.compile(
     rb"\r\n(content-length|transfer-encoding|retry-after|connection): *(\w{1,18})"
@@ -107,6 +108,18 @@ class HttpConnection:
         self._headers = "".join(f"{name}: {value}\r\n" for name, value in url.headers.items())
         self._transport: asyncio.Transport | None = None
 
+    async def open(self) -> asyncio.Transport:
+        """Connect unless the connection is open. Raises OSError if that fails or times out."""
+        if self._transport is None or self._transport.is_closing():
+            loop = asyncio.get_running_loop()
+            is_tls = self._url.scheme == "https"
+            port = self._url.port or (443 if is_tls else 80)
+            async with asyncio.timeout(min(self._timeout_s, CONNECT_TIMEOUT_S)):
+                self._transport, self._reader = await loop.create_connection(
+                    _ResponseReader, str(self._url.hostname), port, ssl=is_tls or None
+                )
+        return self._transport
+
     async def request(self, path: str, body: bytes = b"", media_type: str = JSON) -> HttpResponse:
         """Send a request and return the response, whatever its status.
 
@@ -126,15 +139,9 @@ class HttpConnection:
             f"Content-Length: {len(body)}\r\n\r\n"
         )
         try:
-            if self._transport is None or self._transport.is_closing():
-                is_tls = self._url.scheme == "https"
-                port = self._url.port or (443 if is_tls else 80)
-                async with asyncio.timeout(min(self._timeout_s, CONNECT_TIMEOUT_S)):
-                    self._transport, self._reader = await loop.create_connection(
-                        _ResponseReader, str(self._url.hostname), port, ssl=is_tls or None
-                    )
+            transport = await self.open()
             self._reader.response = loop.create_future()
-            self._transport.write(head.encode() + body)
+            transport.write(head.encode() + body)
             # On a timeout, closing the connection makes the awaited future raise ConnectionError.
             timer = loop.call_later(self._timeout_s, self.close)
             try:

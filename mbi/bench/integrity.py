@@ -10,14 +10,15 @@ from __future__ import annotations
 
 import time
 from collections import Counter
+from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
 from ledger.values import format_address
-from mbi.bench.generator import BlockIds, decode_block_ids
+from mbi.bench.reader import BlockIds, decode_block_ids
 from mbi.bench.run import Benchmark
 from mbi.bench.target import connect
 from mbi.errors import MbiError, Unreachable
@@ -29,8 +30,11 @@ CATCH_UP_TIMEOUT_S: Final = 60.0
 POLL_INTERVAL_S: Final = 0.1
 STATUS_ATTEMPTS: Final = 3
 """A node counts as down after this many failed requests for its status."""
-THREADS: Final = 8
-"""Number of concurrent requests for balances."""
+THREADS: Final = 32
+"""Number of concurrent requests for blocks or balances: half of what a node allows a client."""
+
+Item = TypeVar("Item")
+Result = TypeVar("Result")
 
 
 @dataclass(slots=True)
@@ -116,15 +120,18 @@ def _wait_for_height(url: NodeUrl, height: int | None, target_height: int) -> No
 def _read_blocks(url: NodeUrl, first_height: int, last_height: int) -> list[_BlockSummary]:
     """Return a node's blocks in an inclusive range of heights, newest first."""
     client = Client(url.base, headers=url.headers)
-    blocks = []
+
+    def read(block: dict[str, Any]) -> _BlockSummary:
+        contents = decode_block_ids(client.download(f"/v1/blocks/{block['height']}/ids"))
+        return _BlockSummary(block["hash"], block["state_root"], contents)
+
+    listed = []
     for block in client.items("/v1/blocks", order="desc"):
-        height = block["height"]
-        if height < first_height:
+        if block["height"] < first_height:
             break
-        if height <= last_height:
-            contents = decode_block_ids(client.download(f"/v1/blocks/{height}/ids"))
-            blocks.append(_BlockSummary(block["hash"], block["state_root"], contents))
-    return blocks
+        if block["height"] <= last_height:
+            listed.append(block)
+    return _read_concurrently(read, listed)
 
 
 def _check_chains(
@@ -180,8 +187,12 @@ def _read_balances(benchmark: Benchmark, url: NodeUrl, height: int) -> list[int]
         # The page has one item, or none if the account does not hold the asset.
         return sum(int(item["amount"]) for item in page["items"])
 
+    return _read_concurrently(read, map(format_address, benchmark.load.addresses))
+
+
+def _read_concurrently(read: Callable[[Item], Result], items: Iterable[Item]) -> list[Result]:
     pool = ThreadPoolExecutor(THREADS)
     try:
-        return list(pool.map(read, map(format_address, benchmark.load.addresses)))
+        return list(pool.map(read, items))
     finally:
         pool.shutdown(cancel_futures=True)

@@ -18,7 +18,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from mbi.bench.load import Stage
+from mbi.bench.load import CONNECTIONS_PER_NODE, Stage
 from mbi.bench.usage import Usage
 
 WARM_UP_S_MAX: Final = 5
@@ -29,6 +29,10 @@ RATE_LIMIT_CODES: Final = frozenset(
 )
 OVERLOAD_CODES: Final = RATE_LIMIT_CODES | {"mempool_full", "sender_quota"}
 """Rejections that are the correct response to more load than a node can take."""
+GENERATOR_LAG_S_MAX: Final = 0.5
+"""The load generator is behind if it reads a block or sends its last request later than this."""
+CONNECTIONS_BUSY: Final = 0.75
+"""The connections can limit the load if the distance alone takes this share of their time."""
 PERCENTILES: Final = {"p50": 50, "p90": 90, "p99": 99, "max": 100}
 
 
@@ -68,6 +72,38 @@ class Recording:
     nodes finalize transactions as fast as they answer the generator's requests."""
     is_interrupted: bool = False
     """Whether the user stopped the stage, so that the transactions in flight were not awaited."""
+    round_trips_s: tuple[float, ...] = ()
+    """The response time of each node before the load."""
+    last_sent_s: float = 0.0
+    """Time at which the last transaction was actually sent."""
+    reader_lag_s: float = 0.0
+    """The longest time for which a block was unread after its node had reported it."""
+
+    @property
+    def is_reader_behind(self) -> bool:
+        """Whether blocks were read so late that the figures understate the network."""
+        return self.reader_lag_s > GENERATOR_LAG_S_MAX
+
+    @property
+    def requests_per_s_max(self) -> float:
+        """The most requests that the connections could carry if the nodes responded at once."""
+        return sum(CONNECTIONS_PER_NODE / round_trip_s for round_trip_s in self.round_trips_s)
+
+    @property
+    def lacks_connections(self) -> bool:
+        """Whether requests had to wait for a connection, mainly because the nodes are far away."""
+        if not self.round_trips_s:
+            return False
+        stage = self.stage
+        if stage.concurrency is None:
+            could_send_more = self.last_sent_s > self.load_s + GENERATOR_LAG_S_MAX
+        else:
+            connection_count = CONNECTIONS_PER_NODE * len(self.round_trips_s)
+            could_send_more = stage.concurrency // stage.request_size > connection_count
+        requests = len(self.due_s) // stage.request_size
+        requests += sum(map(len, self.read_latencies_ms.values()))
+        requests_per_s = per_second(requests, max(self.load_s, self.last_sent_s))
+        return could_send_more and requests_per_s >= CONNECTIONS_BUSY * self.requests_per_s_max
 
     @property
     def unknown(self) -> int:
@@ -95,12 +131,23 @@ class Recording:
         """Return the number of transactions that were rejected with one of these codes."""
         return sum(code in codes for code in self.rejected.values())
 
+    def describe_generator_limit(self) -> str | None:
+        """Return the sign that the figures measure the load generator, or None."""
+        signs = []
+        if self.is_reader_behind:
+            signs.append(f"fell at least {self.reader_lag_s:.1f} s behind in reading the blocks")
+        if self.lacks_connections:
+            signs.append(
+                f"can send only {self.requests_per_s_max:,.0f} requests a second from here"
+            )
+        return f"the load generator {' and '.join(signs)}" if signs else None
+
     def describe_overload(self) -> str | None:
         """Return the sign that the nodes or the load generator did not keep up, or None."""
         rejected = self.count_rejections(OVERLOAD_CODES)
         if rejected > REJECTED_SHARE_MAX * len(self.due_s):
             return f"the nodes rejected {rejected / len(self.due_s):.0%} of the load"
-        limit_s = self.stage.latency_limit_s
+        limit_s = self.stage.latency_limit_s + max(self.round_trips_s, default=0.0)
         median_ms = self.statistics(*self.window_s)["latency_ms"]["p50"]
         if median_ms is not None and median_ms > limit_s * 1000:
             return f"the median latency was above {limit_s:.3g} s"

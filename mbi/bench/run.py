@@ -111,8 +111,7 @@ class Benchmark:
         if not stage.is_probe:
             self._progress.note(f"measuring for {stage.duration_s} s with {_describe(stage)}")
         self._run_with_progress("signing transactions", self.load.sign(stage))
-        first_height = self._next_height()
-        generator = Generator(self.target, self.plan, self.load, stage)
+        generator = Generator(self.target, self.plan, self.load, stage, self._next_height())
         recording = generator.recording
         self.recordings.append(recording)
         shown_events = 0
@@ -134,7 +133,7 @@ class Benchmark:
         try:
             # uvloop reduces the CPU time that the load generator takes away from the nodes.
             with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-                runner.run(generator.run(first_height, on_tick))
+                runner.run(generator.run(on_tick))
         finally:
             gc.unfreeze()
             recording.is_interrupted = self.is_interrupted

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import tempfile
+import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
@@ -23,6 +24,8 @@ from mbi.sdk.urls import NodeUrl, parse_node_url
 START_S_PER_NODE: Final = 3.0
 """Additional time that a temporary network may take to start, for each of its nodes."""
 CLIENT_TIMEOUT_S: Final = 60.0
+ROUND_TRIP_SAMPLES: Final = 3
+"""Number of requests that measure a round trip. The first one also opens the connection."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +41,8 @@ class Target:
     """The size of the validator set, which may differ from the number of URLs."""
     asset: str
     """The asset that the benchmark transfers."""
+    round_trips_s: tuple[float, ...] = ()
+    """The response time of each node before the load, in the order of ``urls``."""
     nodes: tuple[NodeEntry, ...] = ()
     """The nodes of a temporary network, in the order of ``urls``. Empty for an existing network."""
     processes: Mapping[str, subprocess.Popen[bytes]] = field(default_factory=dict)
@@ -96,7 +101,18 @@ def query_target(url_texts: Sequence[str], asset: str) -> Target:
         chain_id=Digest(bytes.fromhex(chain_id)),
         validators=len(client.get("/v1/consensus")["validators"]),
         asset=asset,
+        round_trips_s=tuple(map(_measure_round_trip_s, urls)),
     )
+
+
+def _measure_round_trip_s(url: NodeUrl) -> float:
+    client = connect(url)
+    durations_s = []
+    for _ in range(ROUND_TRIP_SAMPLES):
+        started_s = time.monotonic()
+        client.get("/v1/status")
+        durations_s.append(time.monotonic() - started_s)
+    return min(durations_s)
 
 
 @contextmanager

@@ -32,7 +32,7 @@ def bench(tmp_path: Path, validators: int, *options: str) -> dict[str, Any]:
     result: dict[str, Any] = json.loads(done.stdout)
     assert result["integrity"]["verdict"] == "passed"
     # The other verdicts depend on how busy the machine is.
-    assert result["verdict"] in ("passed", "overloaded", "disturbed")
+    assert result["verdict"] in ("passed", "overloaded", "disturbed", "generator_limited")
     return result
 
 
