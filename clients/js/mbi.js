@@ -400,10 +400,14 @@ export class Client {
 
   async #fetchOnce(path, options) {
     const signal = AbortSignal.timeout(this.#timeoutMs);
+    // Without "no-store", Next.js 14 caches responses on the server, whatever their headers say.
+    const request = { headers: this.#headers, cache: "no-store", signal, ...options };
     try {
-      const response = await fetch(this.url + path, { headers: this.#headers, signal, ...options });
+      const response = await fetch(this.url + path, request);
       return { response, bytes: new Uint8Array(await response.arrayBuffer()) };
     } catch (error) {
+      // Next.js stops prerendering by throwing an error with a digest, which it must catch itself.
+      if (error.digest) throw error;
       const reason = error.cause?.code ?? error.message;
       throw new MbiError("unreachable", `${this.url} did not respond: ${reason}`);
     }

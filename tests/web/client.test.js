@@ -55,6 +55,26 @@ test("a request that is rate limited is sent again", async (context) => {
   await assert.rejects(limited.request("/v1/status"), { code: "sender_quota" });
 });
 
+test("no request may be answered from a cache", async (context) => {
+  const { mock } = context.mock.method(globalThis, "fetch", async () => Response.json({}));
+  await client.request("/v1/status");
+  await client.request("/v1/transactions", { tx: "" });
+  await client.download("/v1/state/00/proof");
+  const modes = mock.calls.map((call) => call.arguments[1].cache);
+  assert.deepEqual(modes, ["no-store", "no-store", "no-store"]);
+});
+
+test("the error with which Next.js stops prerendering is passed on at once", async (context) => {
+  const stop = Object.assign(new Error("Dynamic server usage"), { digest: "DYNAMIC_SERVER_USAGE" });
+  const { mock } = context.mock.method(globalThis, "fetch", () => Promise.reject(stop));
+  const key = await newKey();
+  const payment = { type: "transfer", to: key.address, asset: "issuer/MYR", amount: "1" };
+  await assert.rejects(client.request("/v1/status"), stop);
+  await assert.rejects(client.send(key, key.address, [payment]), stop);
+  await assert.rejects(client.giveUp(key, key.address, "invoice-1"), stop);
+  assert.equal(mock.callCount(), 3);
+});
+
 test("newKey derives the address of the key's default account", async () => {
   const [alice] = network.accounts;
   assert.equal((await newKey(alice.private_key)).address, alice.address);
