@@ -18,7 +18,7 @@ from typing import Final
 import msgspec
 
 from mbi.errors import ApiProblem, Unreachable, UsageError
-from mbi.results import OPENING_EVENTS, Deposit, Event, Json
+from mbi.results import OPENING_EVENTS, Deposit, Event
 from mbi.sdk import queries
 from mbi.sdk.pool import Call, NodePool
 from mbi.sdk.requests import validate_address
@@ -55,9 +55,6 @@ def deposits(pool: NodePool, address: str, after: str | None) -> Steps[None]:
     """Emit an account's deposits forever, from the cursor ``after`` or from the first block."""
     address = plain_text(address)
     validate_address(address)
-    # A deposit includes the memo, which is in the transaction and not in the event. The last
-    # fetched transaction is kept, because the next deposit may come from the same transaction.
-    transaction: Json = {"id": None}
     with closing(_Reader(pool, [f"account:{address}"], after)) as reader:
         while True:
             event = yield from reader.next_event()
@@ -72,12 +69,13 @@ def deposits(pool: NodePool, address: str, after: str | None) -> Steps[None]:
             settlement_id = event.data.get("settlement")
             if settlement_id is not None:
                 memo = yield from _settlement_memo(pool, settlement_id)
+            elif "memo" in event.data:
+                memo = event.data["memo"] or ""
             else:
-                if transaction["id"] != event.transaction_id:
-                    transaction = yield from queries.transaction(pool, event.transaction_id)
-                if transaction["status"] != "finalized":  # For example, its block has been pruned.
-                    raise Unreachable(f"no node has the memo of transaction {event.transaction_id}")
-                memo = transaction["memo"] or ""
+                raise Unreachable(
+                    f"the event stream lacks the memo of transaction {event.transaction_id}; use "
+                    "nodes whose release is at least as new as this SDK"
+                )
             asset = event.data["asset"]
             deposit = Deposit(
                 cursor=event.cursor,

@@ -34,6 +34,7 @@ from aiohttp import web
 
 from ledger.block import BLOCK_TRANSACTIONS_MAX
 from ledger.errors import LedgerError
+from ledger.instruments.assets import Minted, Transferred
 from ledger.registry import event_accounts, event_objects
 from ledger.values import Height, format_address, name_of, parse_address
 from node.http.event_ids import (
@@ -151,10 +152,12 @@ async def events(
     """Stream final blocks, transactions and ledger events as Server-Sent Events.
 
     The type of a message is `block`, `transaction`, `consensus`, or the type of a ledger event. The
-    data of a ledger event includes its `transaction` and `height`. The stream also sends an `alive`
-    message at the start and then every 3 seconds. The `height` in that message is the last block
-    that the stream has covered completely. A client that falls too far behind receives a `lagged`
-    message with a `resume_from` cursor, and the stream ends.
+    data of a ledger event includes its `transaction` and `height`. The events `transferred` and
+    `minted` also have the transaction's `memo`, which is null if it is empty.
+
+    The stream also sends an `alive` message at the start and then every 3 seconds. The `height` in
+    that message is the last block that the stream has covered completely. A client that falls too
+    far behind receives a `lagged` message with a `resume_from` cursor, and the stream ends.
 
     All messages except `consensus` have an `id`. Reconnect with the last id that you received, and
     no message is lost or repeated. A node that does not have the block of that id yet waits up to 5
@@ -407,6 +410,9 @@ def _transaction_items(
             "height": position.height,
             **data["events"][index],
         }
+        # Other events get no memo. A stranger can cause a delivery, and would choose its memo.
+        if isinstance(event, Transferred | Minted):
+            event_data["memo"] = data["memo"]
         yield FeedItem(
             position=event_position,
             topics=frozenset(topics),

@@ -547,10 +547,22 @@ def test_deposits_survive_cut_streams_and_resume_at_a_cursor(
         (3, None, ""),
         (4, alice.address, ""),
     ]
+    assert not [request for request in proxy.seen if request.path.startswith("/v1/transactions")]
     with closing(connect(*net.urls).deposits(payee, after=deposits[0].cursor)) as stream:
         assert list(islice(stream, 3)) == deposits[1:]
         alice.pay(payee, "5", MYR)
         assert next(stream).amount == 5
+
+
+def test_a_missing_memo_is_not_read_as_an_empty_memo(net: Devnet, proxy: Proxy, payee: str) -> None:
+    def remove_memo(request: Incoming) -> Reply:
+        reply = request.forward()
+        return replace(reply, body=reply.body.replace(b'"memo":', b'"other":'))
+
+    net.account("alice").pay(payee, "1", MYR, memo="invoice 7")
+    proxy.always("/v1/events", remove_memo)
+    with pytest.raises(mbi.Unreachable, match="lacks the memo"):
+        next(mbi.Client(proxy.url, timeout=DEADLINE_S).deposits(payee, after=None))
 
 
 def test_a_delivery_has_the_id_and_the_memo_of_its_settlement(
@@ -566,6 +578,9 @@ def test_a_delivery_has_the_id_and_the_memo_of_its_settlement(
         deposit = next(stream)
     assert (deposit.settlement_id, deposit.memo) == (id_, "invoice 7")
     assert deposit.transaction_id == affirmation.id
+    with closing(net.client.events(f"settlement:{id_}", after=None)) as events:
+        delivery = next(event for event in events if event.type == "delivered")
+    assert "memo" not in delivery.data
 
     proxy.always("/v1/history/settlement/", editing(items=[]))  # As if the proposal were pruned.
     with closing(connect(proxy.url).deposits(payee, after=None)) as stream:
