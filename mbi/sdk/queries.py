@@ -43,8 +43,8 @@ SNAPSHOT_PATH: Final = "/v1/snapshot"
 PAGE_ITEMS_MAX: Final = 100
 """The largest page that a node returns."""
 _PAGE_MATCHES_MIN: Final = 20
-"""The number of matches below which :func:`latest_transactions` stops reading pages. Fetching fewer
-transactions one by one costs the node less than a full page does."""
+"""The number of matches for which a page is worth reading. Fetching fewer transactions one by one
+costs the node less than a full page does."""
 PROOF_WAIT_S: Final = 30.0
 """Longest time for which a node may delay its response to a request for a proof, or for a snapshot,
 which begins with one. The node waits if the proof needs a block that is not final yet."""
@@ -249,19 +249,19 @@ def transaction(pool: NodePool, transaction_id: str) -> Steps[Json]:
 def latest_transactions(pool: NodePool, address: str, ids: set[str]) -> Steps[dict[str, Json]]:
     """Search an account's latest transactions for some ids, and return the matches by id.
 
-    One page of the account's history can replace a hundred requests for single transactions. The
-    search ends when another page is unlikely to contain enough matches. The caller must request
+    One page of the account's history can replace a hundred requests for single transactions. On a
+    busy account, the first pages may have only newer transactions, so the search goes on until the
+    pages have cost the node as much as single requests for all ids would. The caller must request
     the transactions that were not found one by one.
     """
     found: dict[str, Json] = {}
     path = f"/v1/accounts/{address}/transactions"
     cursor = None
-    while len(ids) - len(found) >= _PAGE_MATCHES_MIN:
+    for _ in range(len(ids) // _PAGE_MATCHES_MIN):
         page = yield from pool.get(path, limit=PAGE_ITEMS_MAX, cursor=cursor)
-        matches = {item["id"]: item for item in page["items"] if item["id"] in ids}
-        found |= matches
+        found |= {item["id"]: item for item in page["items"] if item["id"] in ids}
         cursor = page["next_cursor"]
-        if cursor is None or len(matches) < _PAGE_MATCHES_MIN:
+        if cursor is None or len(ids) - len(found) < _PAGE_MATCHES_MIN:
             break
     return found
 

@@ -115,6 +115,20 @@ def test_receipts_of_a_large_batch_are_read_in_pages(net: Devnet, proxy: Proxy, 
     assert len(proxy.seen) < len(amounts) // 2
 
 
+def test_receipts_are_read_in_pages_although_the_account_has_newer_transactions(
+    net: Devnet, proxy: Proxy, payee: str
+) -> None:
+    def fill_first_page(request: Incoming) -> Reply:
+        net.account("alice").send_many([payment(payee, "0.01")] * 100)
+        return request.forward()
+
+    alice = mbi.Client(proxy.url, timeout=DEADLINE_S).account(net.key("alice"))
+    proxy.once(f"/v1/accounts/{alice.address}/transactions", fill_first_page)
+    results = alice.send_many([payment(payee, "0.01")] * 80)
+    assert all(isinstance(result, mbi.Receipt) for result in results)
+    assert len(proxy.seen) < len(results) // 2
+
+
 def test_repeated_batch_needs_no_request_per_receipt(
     net: Devnet, connect: Connect, proxy: Proxy, payee: str
 ) -> None:
