@@ -9,7 +9,10 @@ from __future__ import annotations
 
 import json
 import re
+import threading
+from collections import deque
 from collections.abc import Callable
+from concurrent.futures import Future
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final
@@ -75,13 +78,17 @@ UNCERTIFIED_STATE_WARNING: Final = (
 PRUNED_ATTEMPTS_MAX: Final = 5
 """Maximum attempts of an audit over HTTP. A running node may prune a block before the audit has
 downloaded it, and the audit then starts again."""
+READ_AHEAD_BLOCKS: Final = 8
+"""Number of blocks that an audit downloads at a time, so that it does not wait a round trip for
+each. By default, a node allows an untrusted client 64 requests at a time."""
 
 _CHECKPOINT: Final = re.compile(r"(0|[1-9][0-9]{0,18}):([0-9a-f]{64})", re.ASCII)
 
-_decode_block_response: Final = msgspec.msgpack.Decoder(
-    tuple[Block, Certificate | None, Digest, Digest]
-).decode
-"""Decoder of ``/v1/blocks/HEIGHT``: block, certificate (if any), state root and receipts root."""
+_BlockResponse = tuple[Block, Certificate | None, Digest, Digest]
+"""Response of ``/v1/blocks/HEIGHT``: block, certificate (if any), state root and receipts root."""
+_block_decoder: Final[msgspec.msgpack.Decoder[_BlockResponse]] = msgspec.msgpack.Decoder(
+    _BlockResponse
+)
 
 _checkpoint_option = click.option(
     "--checkpoint",
@@ -447,8 +454,12 @@ def _verify_blocks(
     start_height = max(chain.report.first_height, 1)  # Block 0 follows from the genesis file.
     height = start_height
     head_height = _latest_height(client)
+    downloads: deque[Future[_BlockResponse]] = deque()  # The blocks from `height` on, in order.
     while height <= head_height:
-        block, certificate, *claimed_roots = _download_block(client, height)
+        while len(downloads) < min(READ_AHEAD_BLOCKS, head_height + 1 - height):
+            downloads.append(_start_download(client, height + len(downloads)))
+        # A failed download raises its error only here, so it cannot hide an earlier mismatch.
+        block, certificate, *claimed_roots = downloads.popleft().result()
         if isinstance(chain, Replay):
             outcome = chain.add(block, certificate)
             computed = [outcome.state_root, outcome.receipts_root]
@@ -467,11 +478,27 @@ def _verify_blocks(
     return chain.finish()
 
 
-def _download_block(
-    client: Client, height: int
-) -> tuple[Block, Certificate | None, Digest, Digest]:
+def _start_download(client: Client, height: int) -> Future[_BlockResponse]:
+    """Download a block in a daemon thread.
+
+    Python waits for the threads of a ``ThreadPoolExecutor`` before it exits. With those, a request
+    that hangs would keep the command running after Ctrl-C or a mismatch.
+    """
+    future: Future[_BlockResponse] = Future()
+
+    def download() -> None:
+        try:
+            future.set_result(_download_block(client, height))
+        except Exception as error:
+            future.set_exception(error)
+
+    threading.Thread(target=download, daemon=True).start()
+    return future
+
+
+def _download_block(client: Client, height: int) -> _BlockResponse:
     try:
-        return _decode_block_response(client.download(f"/v1/blocks/{height}"))
+        return _block_decoder.decode(client.download(f"/v1/blocks/{height}"))
     except DECODING_ERRORS as error:
         raise Mismatch(f"block {height} cannot be decoded: {error}") from error
 
