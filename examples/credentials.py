@@ -21,6 +21,7 @@ import secrets
 import sys
 from base64 import urlsafe_b64encode
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from hashlib import sha256
 from http import HTTPStatus
@@ -40,6 +41,8 @@ STATUS_LIST_BITS = 131_072
 """The standard's smallest list. It has one bit for each credential."""
 STATUS_LIST_LIFETIME = timedelta(hours=1)
 """How long an old copy of the list can hide a revocation. Publish more often than this."""
+PARALLEL_REQUESTS = 8
+"""Publishing needs a request for each credential, and the node may be far away."""
 ED25519_MULTICODEC = b"\xed\x01"
 BASE58_DIGITS = "123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz"
 
@@ -152,9 +155,11 @@ class Issuer:
         valid_until = datetime.now(UTC) + STATUS_LIST_LIFETIME
         # A set bit means revoked. Every number counts as revoked unless the ledger says otherwise.
         bits = bytearray(b"\xff" * (STATUS_LIST_BITS // 8))
-        for number, document in enumerate(self._issued_hashes(admin)[:STATUS_LIST_BITS]):
-            if self._is_valid(document):
-                bits[number // 8] &= ~(0x80 >> (number % 8))
+        documents = self._issued_hashes(admin)[:STATUS_LIST_BITS]
+        with ThreadPoolExecutor(PARALLEL_REQUESTS) as threads:
+            for number, is_valid in enumerate(threads.map(self._is_valid, documents)):
+                if is_valid:
+                    bits[number // 8] &= ~(0x80 >> (number % 8))
         encoded = urlsafe_b64encode(gzip.compress(bits)).decode().rstrip("=")
         return self._sign(
             {
@@ -171,6 +176,8 @@ class Issuer:
 
     def _issued_hashes(self, admin: str) -> list[str]:
         """Return the hashes of an admin's credentials by number. Only new anchors are fetched.
+
+        The first call fetches all anchors one after another, so keep the Issuer between calls.
 
         If an export has dropped anchors, issue with a new admin. Otherwise the numbers are used
         again, and a new credential clears the bit of a revoked one.

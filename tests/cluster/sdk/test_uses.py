@@ -6,6 +6,7 @@ import gzip
 import json
 import sqlite3
 import sys
+import threading
 from base64 import urlsafe_b64decode
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
@@ -22,6 +23,8 @@ from mbi import ops
 from mbi.testing import Devnet
 from tests.cluster.programs import MBI, run
 from tests.cluster.sdk.conftest import MYR, register
+from tests.cluster.sdk.proxy import Incoming, Proxy, Reply
+from tests.cluster.waiting import DEADLINE_S
 
 
 def settings_for(net: Devnet) -> dict[str, str]:
@@ -94,6 +97,24 @@ def test_status_list_follows_only_the_issuers_attestations(net: Devnet, tmp_path
     )
     degree = restarted.issue({"name": "bob"})
     first.publish(tmp_path)
+    assert valid_numbers(tmp_path, degree) == [1]
+
+
+def test_status_list_reads_several_attestations_at_a_time(
+    net: Devnet, proxy: Proxy, tmp_path: Path
+) -> None:
+    both_requests = threading.Barrier(2, timeout=DEADLINE_S)
+
+    def hold(request: Incoming) -> Reply:
+        both_requests.wait()
+        return request.forward()
+
+    issuer = credentials.found_university(net.client, net.account("gov-1-admin"), "a.example")
+    issuer.revoke(issuer.issue({"name": "alice"}))
+    degree = issuer.issue({"name": "bob"})
+    issuer.client = mbi.Client(proxy.url, timeout=DEADLINE_S, retry=False)
+    proxy.always("/v1/attestations/", hold)
+    issuer.publish(tmp_path)
     assert valid_numbers(tmp_path, degree) == [1]
 
 
