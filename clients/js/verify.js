@@ -249,6 +249,29 @@ async function verifyFinality(chain, header, members, { view, parentView, signat
   return signerCounts;
 }
 
+/** Read a block's encoded header, and check that the block's JSON fields agree with it. */
+async function readBlockHeader(chain, block) {
+  const header = await readHeader(chain, unpack(unhex(block.header_bytes)));
+  const comparedFields = ["hash", "height", "time_ms", "transaction_count"];
+  const matchesBlock =
+    comparedFields.every((name) => header[name] === block[name]) &&
+    header.parent_hash === block.header.parent_hash;
+  check(matchesBlock, "light_foreign_header", "The header does not match this block.");
+  return header;
+}
+
+/** This is a quarter of the requests that a node lets one client have in progress by default. */
+const BLOCKS_AT_ONCE_MAX = 16;
+
+/** Yield the blocks from one height to another in order, without a round trip for each. */
+async function* fetchBlocks(firstHeight, lastHeight, fetchBlock) {
+  for (let height = firstHeight; height <= lastHeight; height += BLOCKS_AT_ONCE_MAX) {
+    const length = Math.min(BLOCKS_AT_ONCE_MAX, lastHeight - height + 1);
+    const requests = Array.from({ length }, (_, offset) => fetchBlock(height + offset));
+    yield* await Promise.all(requests);
+  }
+}
+
 /**
  * Verify that a block was finalized by the validators that its certificate lists.
  *
@@ -257,18 +280,14 @@ async function verifyFinality(chain, header, members, { view, parentView, signat
  * @param {object} block The response of `GET /v1/blocks/{block}`.
  * @param {string} chainId The network's chain id, in hex.
  * @param {(height: number) => Promise<object>} fetchBlock Fetches a later block. It is called when
- *   the block has no certificate of its own and is final through a descendant.
+ *   the block has no certificate of its own and is final through a descendant, for up to 16 blocks
+ *   at once.
  * @returns {Promise<{government: number, commercial: number}>} The number of signers per chamber.
  * @throws {Error} If a check fails.
  */
 export async function verifyBlock(block, chainId, fetchBlock) {
   const chain = unhex(chainId);
-  const header = await readHeader(chain, unpack(unhex(block.header_bytes)));
-  const comparedFields = ["hash", "height", "time_ms", "transaction_count"];
-  const matchesBlock =
-    comparedFields.every((name) => header[name] === block[name]) &&
-    header.parent_hash === block.header.parent_hash;
-  check(matchesBlock, "light_foreign_header", "The header does not match this block.");
+  let header = await readBlockHeader(chain, block);
 
   const { certificate } = block;
   check(
@@ -276,14 +295,13 @@ export async function verifyBlock(block, chainId, fetchBlock) {
     "light_not_finalized",
     "The node has no certificate for this block yet. Try again after the next block.",
   );
-  if (certificate.height > block.height) {
-    const child = await fetchBlock(block.height + 1);
+  for await (const child of fetchBlocks(block.height + 1, certificate.height, fetchBlock)) {
     check(
       child.header.parent_hash === header.hash,
       "light_not_finalized",
       "The next block does not build on this block.",
     );
-    return verifyBlock({ ...child, certificate }, chainId, fetchBlock);
+    header = await readBlockHeader(chain, child);
   }
   const members = certificate.validators.map(validatorToWire);
   await verifyMembers(header, members);

@@ -201,3 +201,17 @@ test("a block verifies with its own or a later certificate, but not after tamper
     /No quorum/,
   );
 });
+
+test("the blocks before a later certificate are requested 16 at a time", async (context) => {
+  const block = await client.request("/v1/blocks/1");
+  for (const [height, requestCount] of [
+    [4, 3],
+    [1_000_000, 16],
+  ]) {
+    const fetchWrongBlock = context.mock.fn(async () => block);
+    const certificate = { ...block.certificate, height };
+    const verification = verifyBlock({ ...block, certificate }, chainId, fetchWrongBlock);
+    await assert.rejects(verification, /does not build on this block/);
+    assert.equal(fetchWrongBlock.mock.callCount(), requestCount);
+  }
+});
