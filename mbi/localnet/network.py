@@ -20,18 +20,21 @@ import errno
 import fcntl
 import os
 import re
+import shlex
 import socket
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final, Literal
 
 import msgspec
+import psutil
 from msgspec import Struct
 from msgspec.structs import replace
 
 from ledger.validators import chamber_quorum_size, quorum_size
 from mbi.errors import UsageError, command_line
+from node import PACKAGE
 
 ChamberName = Literal["government", "commercial"]
 
@@ -291,12 +294,34 @@ def _is_port_free(port: int) -> bool:
 def require_free_ports(nodes: Iterable[NodeEntry]) -> None:
     """Raise :class:`UsageError` if any of the nodes' ports is unavailable."""
     taken = taken_ports(nodes)
-    if taken:
-        raise UsageError(
-            f"port {', '.join(map(str, taken))} on {LOOPBACK} is already in use, perhaps by "
-            "another local network or a copy of this one; stop that program, or create a network "
-            f"with --port {taken[0] + SUGGESTED_PORT_OFFSET}"
-        )
+    if not taken:
+        return
+    listeners = " and ".join(_describe_listeners(taken))
+    guess = "another program, perhaps another local network or a copy of this one"
+    raise UsageError(
+        f"port {', '.join(map(str, taken))} on {LOOPBACK} is already in use by "
+        f"{listeners or guess}; stop the program if you no longer need it, or create a network "
+        f"with --port {taken[0] + SUGGESTED_PORT_OFFSET}"
+    )
+
+
+def _describe_listeners(ports: Sequence[int]) -> Iterator[str]:
+    """Yield the id and command of each visible process that listens on one of the ports."""
+    addresses = {(host, port) for host in (LOOPBACK, "0.0.0.0", "::") for port in ports}
+    # Each process is asked separately, because macOS shows the list of all sockets only to root.
+    for process in psutil.process_iter():
+        with suppress(psutil.Error):
+            sockets = process.net_connections("tcp")
+            listening = {entry.laddr for entry in sockets if entry.status == psutil.CONN_LISTEN}
+            if listening & addresses:
+                yield f"process {process.pid} ({_describe_command(process)})"
+
+
+def _describe_command(process: psutil.Process) -> str:
+    """Return a node's command, or another program's name, as its arguments may hold secrets."""
+    command = process.cmdline()
+    is_node = command[-4:-1] == ["-m", PACKAGE, "--home"]
+    return shlex.join(command) if is_node else process.name()
 
 
 def home_of(directory: Path, name: str) -> str:

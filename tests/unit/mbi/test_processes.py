@@ -14,6 +14,7 @@ from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
 
+import psutil
 import pytest
 from msgspec.structs import replace
 
@@ -194,6 +195,32 @@ def test_taken_port_is_reported_with_an_alternative() -> None:
         with pytest.raises(UsageError, match=rf"port {port} on .* --port {port + 2000}"):
             require_free_ports([taken])
     require_free_ports([taken])
+
+
+@pytest.mark.parametrize(
+    ("arguments", "are_shown"),
+    [(["-m", "node", "--home", "/deleted/observer-1"], True), (["--password", "sesame"], False)],
+)
+def test_taken_port_names_its_process_but_only_the_arguments_of_a_node(
+    monkeypatch: pytest.MonkeyPatch, arguments: list[str], are_shown: bool
+) -> None:
+    monkeypatch.setattr(psutil.Process, "cmdline", lambda _: ["python", *arguments])
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        taken = NodeEntry("a", "observer", None, "http://h:1025", f"h:{server.getsockname()[1]}")
+        with pytest.raises(UsageError, match=rf"by process {os.getpid()} \([^)]+\);") as error:
+            require_free_ports([taken])
+    assert (arguments[-1] in str(error.value)) == are_shown
+
+
+def test_taken_port_is_reported_if_its_process_is_hidden(monkeypatch: pytest.MonkeyPatch) -> None:
+    def deny(*_: object) -> None:
+        raise psutil.AccessDenied
+
+    monkeypatch.setattr(psutil.Process, "net_connections", deny)
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        taken = NodeEntry("a", "observer", None, "http://h:1025", f"h:{server.getsockname()[1]}")
+        with pytest.raises(UsageError, match="in use by another program"):
+            require_free_ports([taken])
 
 
 @pytest.mark.usefixtures("script_owns_port")
