@@ -87,7 +87,11 @@ func loadKey(path string) ed25519.PrivateKey {
 	if block == nil || block.Type != "PRIVATE KEY" {
 		log.Fatalf("%s is not an unencrypted PEM key", path)
 	}
-	return must(x509.ParsePKCS8PrivateKey(block.Bytes)).(ed25519.PrivateKey)
+	key, isEd25519 := must(x509.ParsePKCS8PrivateKey(block.Bytes)).(ed25519.PrivateKey)
+	if !isEd25519 {
+		log.Fatalf("%s is not an Ed25519 key", path)
+	}
+	return key
 }
 
 func must[T any](value T, err error) T {

@@ -84,7 +84,12 @@ if not idempotency_key:  # An empty field means that there is no key, so every r
 if not amount.isdecimal():
     sys.exit("nothing was sent, because MINOR_UNITS must be a whole number, such as 731 for 7.31")
 
-key = load_pem_private_key(Path(key_file).read_bytes(), password=None)
+try:
+    key = load_pem_private_key(Path(key_file).read_bytes(), password=None)
+except OSError as error:
+    sys.exit(f"nothing was sent, because {key_file} cannot be read: {error.strerror}")
+except (ValueError, TypeError):  # An encrypted key raises TypeError.
+    sys.exit(f"nothing was sent, because {key_file} is not an unencrypted PEM key")
 if not isinstance(key, Ed25519PrivateKey):
     sys.exit(f"nothing was sent, because {key_file} is not an Ed25519 key")
 public_key = key.public_key().public_bytes_raw()

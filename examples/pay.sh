@@ -20,7 +20,12 @@ fail() {
 call() { response=$(curl -sS --fail-with-body "$@") || fail; }
 field() { printf '%s' "$response" | jq -r ".$1"; }
 
-public_key=$(openssl pkey -in "$key_file" -pubout -outform DER | tail -c 32 | xxd -p -c 64)
+ed25519_header=302a300506032b6570032100 # In DER, these bytes precede the public key (RFC 8410).
+der=$(openssl pkey -in "$key_file" -pubout -outform DER | xxd -p -c 64)
+case $der in
+    "$ed25519_header"*) public_key=${der#"$ed25519_header"} ;;
+    *) echo "nothing was sent, because $key_file is not a readable Ed25519 key" >&2; exit 1 ;;
+esac
 request=$(jq -n --arg key "$public_key" --arg to "$to" --arg amount "$amount" \
     --arg id "$idempotency_key" '{public_key: $key, idempotency_key: $id,
     operations: [{type: "transfer", to: $to, asset: "issuer/MYR", amount: $amount}]}')

@@ -24,25 +24,32 @@ pay_run, csv_file, key_file, *urls = sys.argv[1:]
 if "/" in pay_run:  # Otherwise two pay runs could produce the same key.
     sys.exit(f"nothing was sent, because the name of the pay run has a slash: {pay_run}")
 
-requests = []
-with open(csv_file, newline="", encoding="utf-8-sig") as file:
-    rows = csv.reader(file, strict=True)
-    if next(rows, None) != COLUMNS:
-        sys.exit(f"nothing was sent, because the first line is not {','.join(COLUMNS)}")
-    for row in filter(None, rows):  # This skips empty lines.
-        # An amount such as 1,250.00 makes an extra column, and must not be read as 1.
-        if len(row) != len(COLUMNS) or not all(row):
-            sys.exit(f"nothing was sent, because line {rows.line_num} is not {COLUMNS}: {row}")
-        line_id, to, amount = row
-        if not ID.fullmatch(line_id):
-            sys.exit(
-                f"nothing was sent, because a spreadsheet could change the id {line_id}; use one "
-                "letter and digits, such as E007, or up to 11 digits without a leading zero"
-            )
-        transfer = mbi.ops.Transfer(to=to, asset="issuer/MYR", amount=amount)
-        requests.append(mbi.Request(transfer, memo=line_id, idempotency_key=f"{pay_run}/{line_id}"))
+try:
+    key = mbi.Key.load(key_file)
+    with open(csv_file, newline="", encoding="utf-8-sig") as file:
+        rows = list(csv.reader(file, strict=True))
+except (mbi.UsageError, OSError) as error:
+    sys.exit(f"nothing was sent, because a file cannot be read: {error}")
+except (UnicodeError, csv.Error) as error:
+    sys.exit(f"nothing was sent, because {csv_file} is not a CSV file in UTF-8: {error}")
 
-employer = mbi.Client(*urls).account(mbi.Key.load(key_file))
+if rows[:1] != [COLUMNS]:
+    sys.exit(f"nothing was sent, because the first line is not {','.join(COLUMNS)}")
+requests = []
+for row in filter(None, rows[1:]):  # This skips empty lines.
+    # An amount such as 1,250.00 makes an extra column, and must not be read as 1.
+    if len(row) != len(COLUMNS) or not all(row):
+        sys.exit(f"nothing was sent, because this line is not {COLUMNS}: {row}")
+    line_id, to, amount = row
+    if not ID.fullmatch(line_id):
+        sys.exit(
+            f"nothing was sent, because a spreadsheet could change the id {line_id}; use one "
+            "letter and digits, such as E007, or up to 11 digits without a leading zero"
+        )
+    transfer = mbi.ops.Transfer(to=to, asset="issuer/MYR", amount=amount)
+    requests.append(mbi.Request(transfer, memo=line_id, idempotency_key=f"{pay_run}/{line_id}"))
+
+employer = mbi.Client(*urls).account(key)
 results = employer.send_many(requests)  # It sends nothing if any value is invalid or an id repeats.
 for request, result in zip(requests, results, strict=True):
     if isinstance(result, mbi.TransactionError):

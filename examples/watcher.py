@@ -8,6 +8,8 @@ import sys
 
 import mbi
 
+if len(sys.argv) < 4:
+    sys.exit(__doc__)
 file, address, *urls = sys.argv[1:]
 database = sqlite3.connect(file, isolation_level=None)
 database.execute("create table if not exists deposits (cursor unique, asset, amount, memo)")

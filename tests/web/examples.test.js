@@ -1,7 +1,8 @@
 // Tests the examples that pay without a client library.
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
-import { readFileSync } from "node:fs";
+import { generateKeyPairSync } from "node:crypto";
+import { readFileSync, writeFileSync } from "node:fs";
 import { test } from "node:test";
 
 const { accounts, nodes } = JSON.parse(readFileSync(process.env.NETWORK));
@@ -22,8 +23,8 @@ async function bobsBalance() {
 }
 
 for (const [name, [program, ...args]] of Object.entries(PROGRAMS)) {
-  const pay = (amount, key) =>
-    spawnSync(program, [...args, url, keyFile, bob, amount, key], { encoding: "utf8" });
+  const pay = (amount, key, file = keyFile) =>
+    spawnSync(program, [...args, url, file, bob, amount, key], { encoding: "utf8" });
 
   test(`the ${name} example pays once for each idempotency key`, async () => {
     const before = await bobsBalance();
@@ -47,6 +48,18 @@ for (const [name, [program, ...args]] of Object.entries(PROGRAMS)) {
       assert.deepEqual([status, stdout], [1, ""]);
       assert.match(stderr, code);
       assert.match(stderr, /may still pay.*the same key/s);
+    }
+  });
+
+  test(`the ${name} example names a key file that is missing or of another algorithm`, () => {
+    const { privateKey } = generateKeyPairSync("ec", { namedCurve: "P-256" });
+    const otherKeyFile = `${process.env.NETWORK}.p256.pem`;
+    writeFileSync(otherKeyFile, privateKey.export({ type: "pkcs8", format: "pem" }));
+    for (const file of ["missing.pem", otherKeyFile]) {
+      const { status, stderr } = pay("1", `${name}-invoice-3`, file);
+      assert.equal(status, 1);
+      assert.ok(stderr.includes(file), stderr);
+      assert.doesNotMatch(stderr, /may still pay|panic/);
     }
   });
 }

@@ -1,0 +1,49 @@
+"""The examples explain a missing or malformed file, before they contact a node."""
+
+from __future__ import annotations
+
+import runpy
+from pathlib import Path
+from typing import Final
+
+import pytest
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+import mbi
+
+EXAMPLES: Final = Path(__file__).parents[2] / "examples"
+
+
+@pytest.mark.parametrize(
+    ("command", "message"),
+    [
+        ("pay.py URL missing.pem TO 1 a", "nothing was sent.*missing.pem cannot be read"),
+        ("pay.py URL quote.csv TO 1 a", "nothing was sent.*not an unencrypted PEM key"),
+        ("pay.py URL encrypted.pem TO 1 a", "nothing was sent.*not an unencrypted PEM key"),
+        ("payroll.py run missing.csv key.pem URL", "nothing was sent.*missing.csv"),
+        ("payroll.py run empty.csv missing.pem URL", "nothing was sent.*missing.pem"),
+        ("payroll.py run quote.csv key.pem URL", "nothing was sent.*not a CSV file"),
+        ("payroll.py run utf-16.csv key.pem URL", "nothing was sent.*not a CSV file in UTF-8"),
+        ("watcher.py", "Usage: watcher.py"),
+    ],
+)
+def test_unusable_file_ends_an_example_with_a_message(
+    command: str, message: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    mbi.Key.generate().save("key.pem")
+    encrypted_key = Ed25519PrivateKey.generate().private_bytes(
+        serialization.Encoding.PEM,
+        serialization.PrivateFormat.PKCS8,
+        serialization.BestAvailableEncryption(b"sesame"),
+    )
+    Path("encrypted.pem").write_bytes(encrypted_key)
+    Path("empty.csv").write_text("id,to,amount\n")
+    Path("quote.csv").write_text('id,to,amount\n"')
+    Path("utf-16.csv").write_text("id,to,amount\n", encoding="utf-16")
+
+    arguments = command.split()
+    monkeypatch.setattr("sys.argv", arguments)
+    with pytest.raises(SystemExit, match=message):
+        runpy.run_path(str(EXAMPLES / arguments[0]))
