@@ -13,10 +13,17 @@ from typing import Any, Protocol
 
 from msgspec.structs import replace
 
-from ledger.errors import AccountFrozen, AccountUnknown, AssetUnknown, OrganisationUnknown
+from ledger.errors import (
+    AccountFrozen,
+    AccountSuspended,
+    AccountUnknown,
+    AssetUnknown,
+    OrganisationUnknown,
+)
 from ledger.records import (
     EMPTY_HOLDING,
     Account,
+    AccountStatus,
     Asset,
     Holding,
     Organisation,
@@ -74,6 +81,13 @@ class RecordReader:
         account: Account | None = self.record(Account.prefix + address)
         return account
 
+    def require_account(self, address: Address) -> Account:
+        """Return the account with this address, or raise AccountUnknown."""
+        account = self.account(address)
+        if account is None:
+            raise AccountUnknown(f"account {format_address(address)} is not registered")
+        return account
+
     def organisation(self, organisation_id: str) -> Organisation | None:
         """Return the organisation with this id, or None."""
         organisation: Organisation | None = self.record(Organisation.key(organisation_id))
@@ -116,6 +130,14 @@ def frozen_error(account: Account) -> AccountFrozen:
         f"account {format_address(account.address)} is frozen by an enforcement agency "
         f"until {time_text(account.frozen_until_ms)}"
     )
+
+
+def validate_may_act(account: Account, time_ms: int) -> None:
+    """Raise AccountSuspended or AccountFrozen if an account may not act or pay at a block time."""
+    if account.status is not AccountStatus.ACTIVE:
+        raise AccountSuspended(f"account {format_address(account.address)} is suspended")
+    if account.is_frozen(time_ms):
+        raise frozen_error(account)
 
 
 class ExecutionContext(RecordReader):
@@ -169,13 +191,6 @@ class ExecutionContext(RecordReader):
                 self.changed.pop(key, None)
             else:
                 self.changed[key] = old_record
-
-    def require_account(self, address: Address) -> Account:
-        """Return the account with this address, or raise AccountUnknown."""
-        account = self.account(address)
-        if account is None:
-            raise AccountUnknown(f"account {format_address(address)} is not registered")
-        return account
 
     def require_organisation(self, organisation_id: str) -> Organisation:
         """Return the organisation with this id, or raise OrganisationUnknown."""

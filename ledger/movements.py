@@ -16,8 +16,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Literal, NamedTuple
 
-from ledger.instruments.assets import Burned, Minted, Transferred
+from ledger.instruments.assets import Burned, Minted
 from ledger.instruments.settlements import Delivered, Locked
+from ledger.instruments.transfers import Transferred
 from ledger.operation import Event
 from ledger.values import Address, Digest
 

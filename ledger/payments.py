@@ -17,7 +17,8 @@ from __future__ import annotations
 from typing import Final
 
 from ledger.context import ExecutionContext, RecordReader
-from ledger.instruments.assets import Transfer, Transferred
+from ledger.instruments.assets import Transfer
+from ledger.instruments.transfers import Transferred
 from ledger.records import EMPTY_HOLDING, Account, AccountStatus, Asset, AssetPolicy, Holding
 from ledger.transaction import Transaction
 from ledger.values import AMOUNT_MAX, Amount

@@ -24,8 +24,9 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from ledger.instruments.assets import Burned, Minted, Transferred
+from ledger.instruments.assets import Burned, Minted
 from ledger.instruments.settlements import Delivered, Locked, Settlement
+from ledger.instruments.transfers import Transferred
 from ledger.records import Asset
 from ledger.values import UINT64_MAX
 from storage.kv import prefix_end

@@ -15,8 +15,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from msgspec.structs import replace
-
 from ledger.context import ExecutionContext
 from ledger.errors import InsufficientBalance, InvalidOperation
 from ledger.instruments.organisations import (
@@ -35,6 +33,7 @@ from ledger.instruments.settlements import (
     add_settlement,
     settlement_id,
 )
+from ledger.instruments.transfers import debit_unchecked
 from ledger.operation import Agencies, Event, Operation, Requirement, admin_with_power
 from ledger.records import Account, AssetClass, Holding, Record
 from ledger.values import (
@@ -135,13 +134,12 @@ class OrderHold(Operation, frozen=True, tag=20):
             validate_until(context, self.until_ms, SINGLE_AGENCY_HOLD_MS_MAX)
             _record_single_agency_hold(context, self.owner, self.asset)
 
-        # The asset's policy does not apply to an order, so the balance is reduced directly.
-        holding_key = Holding.key(self.owner, self.asset)
-        holding = context.holding(holding_key)
+        holding = context.holding(Holding.key(self.owner, self.asset))
         amount = min(self.amount, holding.amount)
         if amount == 0:
             raise InsufficientBalance(f"{format_address(self.owner)} holds no {self.asset}")
-        context.put(holding_key, replace(holding, amount=holding.amount - amount))
+        # No control on the owner or the asset stops an order.
+        debit_unchecked(context, self.owner, context.require_asset(self.asset), amount)
 
         order_id = settlement_id(actor.address, self)
         leg = Leg(giver=self.owner, receiver=self.beneficiary, asset=self.asset, amount=amount)

@@ -34,7 +34,8 @@ from aiohttp import web
 
 from ledger.block import BLOCK_TRANSACTIONS_MAX
 from ledger.errors import LedgerError
-from ledger.instruments.assets import Minted, Transferred
+from ledger.instruments.assets import Minted
+from ledger.instruments.transfers import Transferred
 from ledger.registry import event_accounts, event_objects
 from ledger.values import Height, format_address, name_of, parse_address
 from node.http.event_ids import (

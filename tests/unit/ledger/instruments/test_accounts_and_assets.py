@@ -21,8 +21,8 @@ from ledger.instruments.assets import (
     Burned,
     HolderAuthorised,
     Minted,
-    Transferred,
 )
+from ledger.instruments.transfers import Transferred
 from ledger.operation import Event, Operation
 from ledger.records import AccountStatus, AssetClass, AssetPolicy
 from ledger.registry import OPERATIONS, event_accounts, event_objects
