@@ -51,7 +51,7 @@ from ledger.merkle import History, dense_root, history_leaf, history_path
 from ledger.state import State
 from ledger.transaction import DecodedTransaction, decode_transaction, receipt_leaf
 from ledger.validators import Validator, ValidatorSet, VoteKind
-from ledger.values import ZERO_DIGEST, Digest, Epoch, Height, StrictDecoder, encode
+from ledger.values import ZERO_DIGEST, Digest, Epoch, Height, StrictDecoder, Wire, encode
 from node.errors import NodeError
 from node.home.directory import DATA, read_genesis
 from node.sync.fetches import BadResponse, decode_and_match
@@ -252,8 +252,9 @@ class Replay(_CertifiedChain):
         """Verify a block's header and its parent's certificate by the current epoch's rules."""
         header = block.header
         validate_header(header, self._parent, self.head_hash, self._rules)
-        certified = (header.state_root, header.history_root)
-        require_equal(certified, self._roots[header.executed_height], "certified roots")
+        state_root, history_root = self._roots[header.executed_height]
+        require_equal(header.state_root, state_root, "certified roots, state_root")
+        require_equal(header.history_root, history_root, "certified roots, history_root")
         self._verify_next_set(block)
         self._verify_parent_certificate(block)
 
@@ -558,10 +559,17 @@ def require_equal(found: object, expected: object, description: str) -> None:
         description: The name of the value, for the error message.
 
     Raises:
-        Mismatch: The values differ.
+        Mismatch: The values differ. The message names the first field or item that differs.
     """
-    if found != expected:
-        raise Mismatch(f"{description}: expected {_format(expected)}, found {_format(found)}")
+    if found == expected:
+        return
+    if isinstance(expected, Wire) and type(found) is type(expected):
+        for name in expected.__struct_fields__:
+            require_equal(getattr(found, name), getattr(expected, name), f"{description}, {name}")
+    if isinstance(expected, list | tuple) and isinstance(found, list | tuple):
+        for index, (found_item, expected_item) in enumerate(zip_longest(found, expected)):
+            require_equal(found_item, expected_item, f"{description}, item {index}")
+    raise Mismatch(f"{description}: expected {_format(expected)}, found {_format(found)}")
 
 
 def _format(value: object) -> str:

@@ -459,11 +459,12 @@ def _verify_blocks(
         while len(downloads) < min(READ_AHEAD_BLOCKS, head_height + 1 - height):
             downloads.append(_start_download(client, height + len(downloads)))
         # A failed download raises its error only here, so it cannot hide an earlier mismatch.
-        block, certificate, *claimed_roots = downloads.popleft().result()
+        block, certificate, state_root, receipts_root = downloads.popleft().result()
         if isinstance(chain, Replay):
             outcome = chain.add(block, certificate)
-            computed = [outcome.state_root, outcome.receipts_root]
-            require_equal(claimed_roots, computed, f"results of block {height}")
+            results = f"results of block {height}"
+            require_equal(state_root, outcome.state_root, f"{results}, state_root")
+            require_equal(receipts_root, outcome.receipts_root, f"{results}, receipts_root")
         else:
             chain.add(block, certificate)
         require_equal(block.header.height, height, "block height")

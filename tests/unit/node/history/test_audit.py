@@ -15,7 +15,7 @@ from ledger.genesis import genesis_json
 from ledger.instruments.accounts import SetKeys
 from ledger.validators import NULL_VALUE, VoteKind
 from ledger.values import ZERO_DIGEST, Digest, Epoch, Height
-from node.history.audit import Mismatch, Replay, Report, audit_home
+from node.history.audit import Mismatch, Replay, Report, audit_home, require_equal
 from node.home.directory import DATA
 from storage.kv import Batch, KeyValueStore
 from storage.leveldb import LevelDBStore
@@ -57,6 +57,22 @@ def test_a_chain_with_three_set_changes_passes_the_audit(honest: Path) -> None:
     report = audit_home(honest, heads.append)
     assert (report.epoch, report.transactions) == (3, 3)
     assert report.height == heads[-1] == len(heads) > 20
+
+
+def test_a_mismatch_names_the_first_field_that_differs() -> None:
+    expected = Chain().chain.require_executed(0)
+    found = replace(expected, state_root=ZERO_DIGEST, receipts_root=expected.state_root)
+    message = f"^results, state_root: expected {expected.state_root.hex()}, found 0{{64}}$"
+    with pytest.raises(Mismatch, match=message):
+        require_equal(found, expected, "results")
+
+
+def test_a_mismatch_names_the_first_item_that_differs_or_is_missing() -> None:
+    header = Chain().base
+    with pytest.raises(Mismatch, match=r"^headers, item 1, view: expected 0, found 7$"):
+        require_equal([header, replace(header, view=7)], [header, header], "headers")
+    with pytest.raises(Mismatch, match=r"^headers, item 1: expected Header.*, found None$"):
+        require_equal((header,), (header, header), "headers")
 
 
 # --- Tampered blocks and certificates -------------------------------------------------------------
