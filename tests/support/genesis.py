@@ -36,6 +36,8 @@ from ledger.validators import Chamber, Validator
 from ledger.values import Address, Amount, Height, TimeMs
 
 GENESIS_TIME_MS: Final = 1_700_000_000_000
+VERSION_1_PARAMETERS: Final = replace(DEFAULT_PARAMETERS, protocol_version=1)
+"""Tests and vectors stay at version 1 when a release adds a version, to guard the old rules."""
 MYR: Final = "bank/MYR"
 OPEN_POLICY: Final = AssetPolicy(
     holder_authorisation=False, transfer_max=None, day_max=None, memo_required=False
@@ -85,7 +87,7 @@ def make_asset(asset: str, issuer: str, asset_class: AssetClass = AssetClass.E_M
 def make_genesis(
     *,
     policy: AssetPolicy = OPEN_POLICY,
-    parameters: Parameters = DEFAULT_PARAMETERS,
+    parameters: Parameters = VERSION_1_PARAMETERS,
     holders: Sequence[str] = ("alice", "bob", "carol"),
 ) -> Genesis:
     """Return a network with a regulator and a bank. Each holder has 1,000 minor units of MYR."""
@@ -206,7 +208,7 @@ def make_network(government: int = 2, commercial: int = 3) -> Genesis:
         network="electorate",
         time_ms=TimeMs(GENESIS_TIME_MS),
         dev=True,
-        parameters=DEFAULT_PARAMETERS,
+        parameters=VERSION_1_PARAMETERS,
         validators=tuple(validator(name) for name in running),
         records=records,
     )

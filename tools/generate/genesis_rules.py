@@ -24,6 +24,7 @@ from ledger.genesis import (
 )
 from ledger.instruments.anchors import Anchor
 from ledger.instruments.attestations import Attestation
+from ledger.instruments.governance import PROTOCOL_VERSION
 from ledger.instruments.orders import LoneOrder, OrderHold
 from ledger.instruments.organisations import Licence
 from ledger.instruments.settlements import (
@@ -52,6 +53,7 @@ from tests.support.genesis import (
     GENESIS_TIME_MS,
     LAND,
     MYR,
+    VERSION_1_PARAMETERS,
     address,
     key_weight,
     make_account,
@@ -183,6 +185,7 @@ BASE = Genesis(
     time_ms=NOW_MS,
     dev=True,
     faucet=address("bank"),
+    parameters=VERSION_1_PARAMETERS,
     # The order is descending, so a reader that sorts the validators gets another chain id.
     validators=tuple(
         sorted(
@@ -316,7 +319,10 @@ INVALID: dict[str, list[tuple[str, Patch]]] = {
         ("a faucet without dev", change("", dev=False)),
         ("an unknown faucet", change("", faucet=NOBODY)),
         ("a parameter out of range", change("/parameters", block_weight_max=249_999)),
-        ("protocol version 2", change("/parameters", protocol_version=2)),
+        (
+            f"protocol version {PROTOCOL_VERSION + 1}",
+            change("/parameters", protocol_version=PROTOCOL_VERSION + 1),
+        ),
         ("no records", remove("", "records")),
         ("an unknown list of records", add("/records/loans", [])),
         (

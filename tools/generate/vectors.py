@@ -14,7 +14,6 @@ from ledger.block import Block, block_hash, transactions_root
 from ledger.crypto import SigningKey, sha256, validate_public_key, verify
 from ledger.errors import LedgerError
 from ledger.genesis import (
-    DEFAULT_PARAMETERS,
     chain_id,
     encode_genesis,
     genesis_block,
@@ -72,6 +71,7 @@ from tests.support.chain import Chain, make_header
 from tests.support.genesis import (
     GENESIS_TIME_MS,
     MYR,
+    VERSION_1_PARAMETERS,
     address,
     consensus_key,
     key_weight,
@@ -116,7 +116,7 @@ POLICY = AssetPolicy(
 
 CHANGES: list[Change] = [
     SetValidators(ValidatorSet(validator(name) for name in ("gov-1", "com-1", "com-9")).members),
-    SetParameters(DEFAULT_PARAMETERS),
+    SetParameters(VERSION_1_PARAMETERS),
     SetOrganisation("bank", 7, (AssetClass.E_MONEY, AssetClass.SECURITY), address("issuer")),
 ]
 

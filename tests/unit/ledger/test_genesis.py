@@ -10,6 +10,7 @@ import pytest
 
 from ledger.errors import GenesisError
 from ledger.genesis import chain_id, genesis_json, parse_genesis, validate_genesis
+from ledger.instruments.governance import PROTOCOL_VERSION
 from ledger.values import format_address
 from tests.support.genesis import GENESIS_TIME_MS, address, make_genesis, make_key, make_network
 
@@ -196,7 +197,7 @@ RESTRICTED = DOCUMENT["records"]["assets"][0]["policy"] | {"holder_authorisation
         ("settlement", {"witnesses": [ALICE]}, "a closed settlement must have no"),
         ("settlement", {"outcome": "open"}, "must have at least one leg"),
         ("licence", {"regulator": "none"}, "organisation none does not exist"),
-        ("parameters", {"protocol_version": 2}, "supports only version 1"),
+        ("parameters", {"protocol_version": PROTOCOL_VERSION + 1}, "supports only version"),
     ],
 )
 def test_a_genesis_cannot_contain_a_state_that_no_operation_can_create(

@@ -11,7 +11,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from ledger.genesis import DEFAULT_PARAMETERS, Genesis, records_by_key
+from ledger.genesis import Genesis, records_by_key
 from ledger.instruments.anchors import AnchorRecord
 from ledger.instruments.governance import (
     Approval,
@@ -27,6 +27,7 @@ from ledger.validators import Chamber, Validator
 from ledger.values import DAY_MS, ZERO_DIGEST, PublicKey, Signature, TimeMs
 from tests.support.genesis import (
     GENESIS_TIME_MS,
+    VERSION_1_PARAMETERS,
     address,
     consensus_key,
     make_account,
@@ -151,7 +152,7 @@ def _approvals(script: _Changes) -> None:
     submit("an outsider's invalid approval is ignored", "ok", REWEIGH, forged=["com-9"])
     submit("an approval for another chain", missing, REWEIGH, QUORUM[1:], forged=QUORUM[:1])
     submit("a quorum and an invalid approval", missing, REWEIGH, forged=["com-5"])
-    submit("parameters without a quorum", missing, SetParameters(DEFAULT_PARAMETERS), QUORUM[1:])
+    submit("parameters without a quorum", missing, SetParameters(VERSION_1_PARAMETERS), QUORUM[1:])
     signed = script.sign(REWEIGH)
     for field, altered in (
         ("number", replace(script.sign(REWEIGH, number=1), number=signed.number)),

@@ -6,10 +6,16 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from ledger.genesis import DEFAULT_PARAMETERS
 from ledger.instruments.accounts import RegisterAccount
 from ledger.instruments.governance import SetOrganisation, SetParameters, SetValidators
-from tests.support.genesis import address, consensus_key, key_weight, make_network, validator
+from tests.support.genesis import (
+    VERSION_1_PARAMETERS,
+    address,
+    consensus_key,
+    key_weight,
+    make_network,
+    validator,
+)
 from tools.generate.chains.linked import LinkedScript, with_certificate
 
 
@@ -67,7 +73,7 @@ def _parameter_changes(script: LinkedScript) -> None:
     script.section = "5.3"
 
     def change_limit(case: str, limit: int, **fields: Any) -> None:
-        parameters = replace(DEFAULT_PARAMETERS, block_transactions_max=limit)
+        parameters = replace(VERSION_1_PARAMETERS, block_transactions_max=limit)
         extend(case, child(script.change(SetParameters(parameters)), **fields))
 
     change_limit("parameters are scheduled", 100)

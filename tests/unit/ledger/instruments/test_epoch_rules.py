@@ -74,7 +74,7 @@ def test_a_boundary_applies_only_parameters_scheduled_at_or_below_its_executed_h
     assert chain.submit_change(SetParameters(parameters)).code == "ok"
     boundary = chain.add_boundary(chain.state.validators.members)
     assert boundary.executed_height < chain.state.validators.scheduled_height
-    assert chain.state.parameters == DEFAULT_PARAMETERS
+    assert chain.state.parameters == chain.genesis.parameters
 
 
 def test_a_failed_transaction_does_not_undo_the_change_of_epoch(chain: Chain) -> None:

@@ -55,7 +55,7 @@ def test_a_new_set_takes_effect_at_the_next_boundary_block(chain: Chain) -> None
 
 def test_new_parameters_take_effect_at_the_next_boundary_block(chain: Chain) -> None:
     chain.submit_change(SetParameters(SMALLER_BLOCKS))
-    assert chain.state.parameters == DEFAULT_PARAMETERS
+    assert chain.state.parameters == chain.genesis.parameters
     members = chain.members.hash
     chain.advance_to_next_epoch()
     assert chain.state.parameters == SMALLER_BLOCKS
@@ -308,5 +308,5 @@ def test_unsorted_lists_in_a_change_are_rejected(chain: Chain) -> None:
 def test_execution_stops_at_an_unsupported_protocol_version(chain: Chain) -> None:
     newer = replace(DEFAULT_PARAMETERS, protocol_version=PROTOCOL_VERSION + 1)
     assert chain.submit_change(SetParameters(newer)).code == "ok"
-    with pytest.raises(InvariantViolation, match="uses protocol version 2"):
+    with pytest.raises(InvariantViolation, match=f"uses protocol version {newer.protocol_version}"):
         chain.advance_to_next_epoch()
