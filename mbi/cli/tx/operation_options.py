@@ -43,6 +43,7 @@ from ledger.values import (
     TITLE_SEPARATOR,
     Address,
     Amount,
+    BalanceField,
     Digest,
     PublicKey,
     TimeMs,
@@ -254,7 +255,7 @@ class _ValueParser(NamedTuple):
         if is_structure(value_type) and not text.startswith("{"):
             return self._parse_words(text, value_type, option)
         if value_type is Amount:
-            return self._parse_amount(text, option)
+            return self._parse_amount(text, annotation, option)
         if value_type is TimeMs:
             return self._parse_future_time(text, option)
         expanded = _expand_shorthand(self.session, text, value_type)
@@ -272,13 +273,14 @@ class _ValueParser(NamedTuple):
         parser = self.inside(structure, texts)
         return structure(**{name: parser.parse(texts[name], types[name], option) for name in types})
 
-    def _parse_amount(self, text: str, option: str) -> int:
+    def _parse_amount(self, text: str, annotation: Any, option: str) -> int:
         decimals = self.decimals
         if decimals is None:
             decimals = self.session.view.require_decimals(require_asset_id(str(self.asset)))
         amount = minor_units(text, decimals)
-        if not 1 <= amount <= AMOUNT_MAX:
-            limits = f"{units_text(1, decimals)} to {units_text(AMOUNT_MAX, decimals)}"
+        amount_min = 0 if BalanceField in (annotation, *get_args(annotation)) else 1
+        if not amount_min <= amount <= AMOUNT_MAX:
+            limits = f"{units_text(amount_min, decimals)} to {units_text(AMOUNT_MAX, decimals)}"
             raise UsageError(f"{option}: expected an amount from {limits}, got {text}")
         return amount
 
