@@ -10,7 +10,6 @@ from __future__ import annotations
 import hashlib
 import itertools
 from collections.abc import Sequence
-from typing import Any
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
@@ -205,58 +204,6 @@ def sign(chain_id: bytes, fields: Sequence[bytes], seeds: Sequence[bytes]) -> by
 def wire_hash(wire: bytes) -> bytes:
     """Return the transaction hash that blocks commit to."""
     return sha256(tag("MBI-WIRE-v1") + wire)
-
-
-def weight(wire: bytes, transaction: dict[str, Any]) -> int:
-    """Return the weight of a transaction, given its wire bytes and its JSON form (section 2.7)."""
-    size = len(wire)
-    total = 20 + size // 8 + len(transaction["signers"]) * (50 + size // 256)
-    total += 40 if transaction["idempotency_key"] else 0
-    for operation in transaction["operations"]:
-        total += operation_weight(operation) + (0 if operation["source"] is None else 15)
-    return total
-
-
-def operation_weight(operation: dict[str, Any]) -> int:
-    """Return the weight of an operation in its JSON form (section 2.7)."""
-    keys, owners, legs, witnesses, approvals = (
-        len(operation.get(name, ()))
-        for name in ("keys", "owners", "legs", "witnesses", "signatures")
-    )
-    members = len(operation.get("change", {}).get("validators", ()))
-    consent = 240 if ":" in operation.get("asset", operation.get("title", "")) else 0
-    weights = {
-        "register_account": 65 + 60 * keys,
-        "set_keys": 35 + 60 * keys,
-        "set_status": 50,
-        "create_asset": 80,
-        "mint": 75,
-        "burn": 45 + consent,
-        "transfer": 60 + consent,
-        "authorise_holder": 75,
-        "change_network": 1290 + approvals * (50 + members) + 120 * members,
-        "propose_settlement": 60 + 95 * legs + 10 * witnesses,
-        "affirm_settlement": 2340,
-        "cancel_settlement": 820,
-        "register_organisation": 105 + 60 * keys,
-        "grant_licence": 65,
-        "revoke_licence": 35,
-        "register_title": 65 + 50 * owners,
-        "charge_title": 40 + owners * (15 + consent),
-        "enter_caveat": 70,
-        "discharge_title": 70,
-        "order_hold": 140,
-        "anchor_record": 50,
-        "adopt_account": 50,
-        "freeze_account": 65,
-        "recover_account": 90 + 60 * keys,
-        "set_asset": 50,
-        "attest_document": 65,
-        "revoke_document": 35,
-    }
-    name = operation["type"]
-    assert name in weights, f"add {name} to `weights` in tests/support/independent.py"
-    return weights[name]
 
 
 # --- Section 6: trees ---------------------------------------------------------------------------

@@ -10,6 +10,7 @@ import json
 from pathlib import Path
 from typing import Any
 
+from ledger import registry
 from ledger.block import Block, block_hash, transactions_root
 from ledger.crypto import SigningKey, sha256, validate_public_key, verify
 from ledger.errors import LedgerError
@@ -100,6 +101,7 @@ from tools.generate.chains import (
     tour,
 )
 from tools.generate.chains import idempotency as idempotency_chain
+from tools.generate.chains.script import Script
 from tools.generate.rejections import rejections
 
 FOLDER = Path(__file__).parents[2] / "docs" / "vectors"
@@ -134,7 +136,7 @@ def _signed_change(change: Change) -> ChangeNetwork:
     return ChangeNetwork(None, *fields, tuple(sorted(signed, key=lambda each: each.consensus_key)))
 
 
-OPERATIONS: list[Operation] = [
+_OWN_EXAMPLES: list[Operation] = [
     RegisterAccount(None, "bank", (key_weight("dave", 2), key_weight("erin")), 2, 3),
     SetKeys(address("alice"), (key_weight("alice 2"),), 1, 1),
     SetStatus(None, address("alice"), AccountStatus.SUSPENDED),
@@ -196,6 +198,16 @@ OPERATIONS: list[Operation] = [
     AttestDocument(None, "bank", DOCUMENT, UNTIL_MS),
     RevokeDocument(None, "bank", DOCUMENT),
 ]
+
+
+def _example_operations() -> list[Operation]:
+    examples = {type(row[2]): row[2] for row in authority.operation_rows(Script())}
+    examples |= {type(operation): operation for operation in _OWN_EXAMPLES}
+    return [examples[kind] for kind in registry.OPERATIONS.values()]
+
+
+OPERATIONS = _example_operations()
+"""One example of each operation, in tag order. By default, it is the row in ``authority``."""
 
 
 def encodings() -> JsonObject:

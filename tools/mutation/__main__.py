@@ -105,6 +105,17 @@ def print_row(*cells: Any) -> None:
     print(f"| {' | '.join(map(str, cells))} |")
 
 
+def expand_modules(modules: dict[str, list[str]]) -> dict[str, list[str]]:
+    """Replace each glob pattern for modules by the paths that it matches."""
+    expanded = {}
+    for module_pattern, function_patterns in modules.items():
+        paths = sorted(Path().glob(module_pattern))
+        if not paths:
+            raise ValueError(f"No module matches {module_pattern!r}. Update targets.toml.")
+        expanded |= {str(path): function_patterns for path in paths}
+    return expanded
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(prog="make mutation", description=__doc__)
     parser.add_argument("modules", nargs="*", help="parts of module paths; by default all modules")
@@ -122,7 +133,7 @@ def main() -> int:
     mutants: dict[str, list[Mutant]] = {}
     for group in tomllib.loads((HERE / "targets.toml").read_text())["group"]:
         group_mutants = []
-        for path, patterns in group["modules"].items():
+        for path, patterns in expand_modules(group["modules"]).items():
             if any(part in path for part in options.modules or [""]):
                 mutants[path] = list(generate(path, patterns))
                 group_mutants += mutants[path]

@@ -27,10 +27,19 @@ from node import PACKAGE
 EXAMPLE_WIDTH: Final = 72
 """Width at which an example command continues on the next line."""
 
+TYPE_EXAMPLE_VALUES: Final[dict[Any, str]] = {
+    Address: "bob",
+    Amount: "100.50",
+    Digest: "document.pdf",
+    TimeMs: "2d",
+    bool: "yes",
+    bytes: "secret.bin",
+    int: "1",
+    str: "sample",
+}
+"""The example value of an option, by the type of its field."""
+
 EXAMPLE_VALUES: Final = {
-    "account": "bob",
-    "admin_threshold": "1",
-    "amount": "100.50",
     "asset": "issuer/MYR",
     "asset_class": "e_money",
     "basis": "Sample Act, file 12",
@@ -38,10 +47,6 @@ EXAMPLE_VALUES: Final = {
     "change": '{"type": "set_organisation", ...}',
     "day_max": "20000",
     "decimals": "2",
-    "document": "document.pdf",
-    "holder": "bob",
-    "holder_authorisation": "yes",
-    "is_authorised": "yes",
     "is_paused": "no",
     "issuer": "issuer",
     "keys": "mary 1",
@@ -51,32 +56,24 @@ EXAMPLE_VALUES: Final = {
     "lock": "secret.bin",
     "memo_required": "no",
     "name": "Bank Three",
-    "number": "1",
     "organisation": "issuer",
-    "owner": "bob",
     "owners": "alice 1, bob 1",
     "reference": "GRN-2048",
     "register": "gov-2/LAND",
-    "salt": "1",
     "sandbox_asset": "company/POINTS",
     "sandbox_holders_max": "100",
     "sandbox_supply_max": "50000",
     "scope": "Prepaid cards",
     "second": "gov-2-admin",
-    "secret": "secret.bin",
     "settlement": "5f0c...",
     "signatures": "[...]",
-    "source": "bob",
     "status": "suspended",
     "terms": "prospectus.pdf",
     "title": "gov-2/LAND:GRN-1024",
-    "to": "bob",
     "transfer_max": "5000",
-    "transfer_threshold": "1",
-    "until_ms": "2d",
     "witnesses": "carol",
 }
-"""An example value for each option, by the option's Python name."""
+"""Values that override ``TYPE_EXAMPLE_VALUES``, by the option's Python name."""
 
 OPERATION_EXAMPLE_VALUES: Final = {
     "anchor_record": {"reference": "invoice-17"},
@@ -155,7 +152,8 @@ def _example_value(operation_type: type[Operation], option: OptionField) -> str:
     """Return an option's quoted example value, or its placeholder if it has no example yet."""
     values = EXAMPLE_VALUES | OPERATION_EXAMPLE_VALUES.get(name_of(operation_type), {})
     placeholder, _ = _describe_format(option.field.type)
-    return shlex.quote(values.get(option.name, placeholder))
+    default = TYPE_EXAMPLE_VALUES.get(base_type(option.field.type), placeholder)
+    return shlex.quote(values.get(option.name, default))
 
 
 def _describe_option(operation_type: type[Operation], option: OptionField) -> str:

@@ -12,10 +12,10 @@ from ledger.errors import TooHeavy
 from ledger.instruments.governance import ChangeNetwork, SetParameters
 from ledger.json_codec import operation_from_json
 from ledger.transaction import decode_transaction
-from tests.support import independent
 from tests.support.chain import Chain
 from tests.support.genesis import make_genesis
 from tests.support.operations import pay
+from tests.unit.property import rulebook
 from tools.generate import vectors
 
 ENCODINGS = json.loads((vectors.FOLDER / "encodings.json").read_text())
@@ -30,13 +30,13 @@ def test_every_element_of_a_list_adds_weight(name: str) -> None:
     lists = [field for field, value in example.items() if isinstance(value, list)]
     longer = replace(operation, **{field: getattr(operation, field) * 3 for field in lists})
     longer_example = example | {field: example[field] * 3 for field in lists}
-    assert longer.weight() == independent.operation_weight(longer_example)
+    assert longer.weight() == rulebook.operation_weight(longer_example)
 
 
 @pytest.mark.parametrize("name", ["transfer", "burn"])
 def test_moving_a_title_is_charged_for_the_consents_that_it_may_need(name: str) -> None:
     example = EXAMPLES[name] | {"asset": "land/JOHOR:GRN-1234"}
-    assert operation_from_json(example).weight() == independent.operation_weight(example)
+    assert operation_from_json(example).weight() == rulebook.operation_weight(example)
 
 
 def test_a_change_that_keeps_the_validators_is_charged_for_no_members() -> None:
@@ -44,7 +44,7 @@ def test_a_change_that_keeps_the_validators_is_charged_for_no_members() -> None:
     operation = operation_from_json(example)
     assert isinstance(operation, ChangeNetwork)
     change = replace(operation, change=SetParameters(make_genesis().parameters))
-    assert change.weight() == independent.operation_weight(example | {"change": {}})
+    assert change.weight() == rulebook.operation_weight(example | {"change": {}})
 
 
 def test_a_transaction_may_weigh_exactly_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:

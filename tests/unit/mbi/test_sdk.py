@@ -17,7 +17,6 @@ from msgspec import Struct
 
 import mbi
 from ledger.json_codec import operation_to_json
-from ledger.registry import OPERATIONS
 from mbi import ops
 from mbi.sdk.conversion import ledger_operations
 from mbi.sdk.urls import parse_node_url
@@ -56,8 +55,6 @@ def sdk_value(value: Any, document: Any, annotation: str = "") -> Any:
 
 
 def test_every_operation_converts_to_the_ledger_type() -> None:
-    missing = set(OPERATIONS.values()) - {type(operation) for operation in vectors.OPERATIONS}
-    assert not missing, "add an example to the end of OPERATIONS in tools/generate/vectors.py"
     for operation in vectors.OPERATIONS:
         request = mbi.Request(sdk_value(operation, operation_to_json(operation)))
         assert ledger_operations(request, {}) == [operation]

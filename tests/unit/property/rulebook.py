@@ -1,4 +1,4 @@
-"""An independent model of the rules in ``docs/protocol.md``, sections 2.8, 3 and 4.
+"""An independent model of the rules in ``docs/protocol.md``, sections 2.7, 2.8, 3 and 4.
 
 The model was written from the protocol text. It takes decoded operations, but shares no rules,
 records or arithmetic with the ledger. ``test_instruments`` runs both and compares the results. Each
@@ -66,6 +66,58 @@ def address_of(op: Any) -> bytes:
 
 def organisation_of(asset: str) -> str:
     return asset.partition("/")[0]
+
+
+def transaction_weight(wire: bytes, transaction: dict[str, Any]) -> int:
+    """Return the weight of a transaction, given its wire bytes and its JSON form (section 2.7)."""
+    size = len(wire)
+    total = 20 + size // 8 + len(transaction["signers"]) * (50 + size // 256)
+    total += 40 if transaction["idempotency_key"] else 0
+    for operation in transaction["operations"]:
+        total += operation_weight(operation) + (0 if operation["source"] is None else 15)
+    return total
+
+
+def operation_weight(operation: dict[str, Any]) -> int:
+    """Return the weight of an operation in its JSON form (section 2.7)."""
+    keys, owners, legs, witnesses, approvals = (
+        len(operation.get(name, ()))
+        for name in ("keys", "owners", "legs", "witnesses", "signatures")
+    )
+    members = len(operation.get("change", {}).get("validators", ()))
+    consent = 240 if ":" in operation.get("asset", operation.get("title", "")) else 0
+    weights = {
+        "register_account": 65 + 60 * keys,
+        "set_keys": 35 + 60 * keys,
+        "set_status": 50,
+        "create_asset": 80,
+        "mint": 75,
+        "burn": 45 + consent,
+        "transfer": 60 + consent,
+        "authorise_holder": 75,
+        "change_network": 1290 + approvals * (50 + members) + 120 * members,
+        "propose_settlement": 60 + 95 * legs + 10 * witnesses,
+        "affirm_settlement": 2340,
+        "cancel_settlement": 820,
+        "register_organisation": 105 + 60 * keys,
+        "grant_licence": 65,
+        "revoke_licence": 35,
+        "register_title": 65 + 50 * owners,
+        "charge_title": 40 + owners * (15 + consent),
+        "enter_caveat": 70,
+        "discharge_title": 70,
+        "order_hold": 140,
+        "anchor_record": 50,
+        "adopt_account": 50,
+        "freeze_account": 65,
+        "recover_account": 90 + 60 * keys,
+        "set_asset": 50,
+        "attest_document": 65,
+        "revoke_document": 35,
+    }
+    name = operation["type"]
+    assert name in weights, f"add {name} to `weights` in {__file__}"
+    return weights[name]
 
 
 class Rulebook:
@@ -266,18 +318,31 @@ class Rulebook:
                     sponsor = self.account(encumbrance.holder).organisation
                     require(sponsor == organisation_of(name), "foreign_issuer")
 
-    def debit(self, name: str, to: bytes, amount: int) -> None:
-        policy, holding = self.asset(name).policy, self.holding(self.actor_address, name)
+    def debit(self, giver: bytes, name: str, to: bytes, amount: int) -> None:
+        policy, holding = self.asset(name).policy, self.holding(giver, name)
         require(self.has_memo or not policy.memo_required, "memo_required")
         require(holding.amount >= amount, "insufficient_balance")
-        self.add(self.actor_address, name, -amount)
-        if self.asset(name).issuer not in (self.actor_address, to):
-            self.require_authorised(self.actor_address, name)
+        self.add(giver, name, -amount)
+        if self.asset(name).issuer not in (giver, to):
+            self.require_authorised(giver, name)
             require(amount <= (policy.transfer_max or amount), "transfer_limit_exceeded")
             if policy.day_max:
                 sent = amount + (holding.sent if holding.day == self.now // DAY else 0)
                 require(sent <= policy.day_max, "day_limit_exceeded")
-                self.change("holding", self.actor_address, name, day=self.now // DAY, sent=sent)
+                self.change("holding", giver, name, day=self.now // DAY, sent=sent)
+
+    def move(self, giver: bytes, to: bytes, name: str, amount: int) -> None:
+        """Move an amount of an asset under every control."""
+        account = self.actor if giver == self.actor_address else self.account(giver)
+        require(account.is_active, "account_suspended")
+        require(not self.is_frozen(account), "account_frozen")
+        asset = self.asset(name)
+        require(giver != to, "self_transfer")
+        require(self.has_memo or not asset.policy.memo_required, "memo_required")
+        self.require_consent(name, giver)
+        self.require_receiver(to, name)
+        self.debit(giver, name, to, amount)
+        self.add(to, name, amount)
 
     # --- organisations and accounts (4.2, 4.3) ---
 
@@ -374,13 +439,7 @@ class Rulebook:
         self.add(self.actor_address, op.asset, -op.amount)
 
     def transfer(self, op: Any) -> None:
-        asset = self.asset(op.asset)
-        require(self.actor_address != op.to, "self_transfer")
-        require(self.has_memo or not asset.policy.memo_required, "memo_required")
-        self.require_consent(op.asset, self.actor_address)
-        self.require_receiver(op.to, op.asset)
-        self.debit(op.asset, op.to, op.amount)
-        self.add(op.to, op.asset, op.amount)
+        self.move(self.actor_address, op.to, op.asset, op.amount)
 
     def authorise_holder(self, op: Any) -> None:
         asset = self.issuer_of(op.asset, is_licensed=op.is_authorised)
@@ -503,7 +562,7 @@ class Rulebook:
         for leg in settlement.legs:
             if leg.giver == self.actor_address and self.actor_address in settlement.waiting:
                 self.require_receiver(leg.receiver, leg.asset)
-                self.debit(leg.asset, leg.receiver, leg.amount)
+                self.debit(self.actor_address, leg.asset, leg.receiver, leg.amount)
         self.change("settlement", name, waiting=settlement.waiting - {self.actor_address})
         if settlement.waiting - {self.actor_address} or settlement.lock:
             return

@@ -129,22 +129,30 @@ CLASSES: Final = [AssetClass.E_MONEY, AssetClass.SECURITY, AssetClass.LAND, Asse
 POLICIES: Final = [OPEN_POLICY, OPEN_POLICY, AUTHORISED_HOLDERS_ONLY, LIMITED]
 OPERATION_TYPES: Final = [kind for name, kind in OPERATIONS.items() if name != "change_network"]
 """The operations to generate. ``Player.change_organisation`` generates network changes."""
+CHOICES_BY_TYPE: Final[dict[Any, Sequence[Any]]] = {
+    Digest: DOCUMENTS,
+    bool: [True, False],
+    int: [0, 1],
+    str: "12345",
+}
+"""The choices for a field whose name has neither fixed choices nor a generator."""
+GENERATORS_BY_TYPE: Final[dict[Any, str]] = {
+    Address: "account",
+    Amount: "amount",
+    TimeMs: "until_ms",
+}
+"""For the types that depend on the state, the generator in ``Player.values`` of such a field."""
 FIXED_CHOICES: Final[dict[str, Sequence[Any]]] = {
     "admin_threshold": [1],
     "asset_class": CLASSES[:3],
     "basis": [""],
     "decimals": [0, 2],
-    "document": DOCUMENTS,
     "is_authorised": [True, True, False],
     "is_paused": [False, False, True],
     "kind": [Chamber.COMMERCIAL],
     "licence_class": CLASSES,
     "lock": [None, None, None, None, *map(sha256, SECRETS)],
-    "name": ["A"],
-    "number": [0, 1],
     "policy": POLICIES,
-    "reference": "12345",
-    "salt": [0, 1],
     "scope": [""],
     "secret": [None, None, *SECRETS],
     "status": list(AccountStatus),
@@ -408,12 +416,10 @@ class Player:
         values = self.values(names)
         overrides = GENERATOR_OVERRIDES.get(operation_name(kind), {})
         values |= {name: values[other] for name, other in overrides.items()}
-        missing = set(kind.__struct_fields__) - values.keys() - FIXED_CHOICES.keys()
-        assert not missing, f"add values for {missing} to FIXED_CHOICES in {__file__}"
         operation = kind(
             **{
-                name: values[name]() if name in values else self.choice(FIXED_CHOICES[name])
-                for name in kind.__struct_fields__
+                name: self.value(name, annotation, values)
+                for name, annotation in field_types(kind).items()
             }
         )
         if self.random.random() < ODDITY_PROBABILITY:
@@ -423,6 +429,18 @@ class Player:
         except LedgerError:
             return self.operation(kind, names)  # Invalid in any state, so try again.
         return operation
+
+    def value(self, name: str, annotation: Any, values: dict[str, Callable[[], Any]]) -> Any:
+        """Return a value for a field, chosen by its name, or else by its type."""
+        if name in values:
+            return values[name]()
+        if name in FIXED_CHOICES:
+            return self.choice(FIXED_CHOICES[name])
+        value_type = base_type(annotation)
+        if value_type in GENERATORS_BY_TYPE:
+            return values[GENERATORS_BY_TYPE[value_type]]()
+        assert value_type in CHOICES_BY_TYPE, f"add {name} to FIXED_CHOICES in {__file__}"
+        return self.choice(CHOICES_BY_TYPE[value_type])
 
     def with_oddity(self, operation: Operation) -> Operation:
         """Replace one value by an oddity, or one address by that of the acting account."""
@@ -467,10 +485,8 @@ class Player:
             "agency_or_none": lambda: choice([None, choice(agencies)]),
             "amount": lambda: Amount(choice([1, 3, 400, amount])),
             "asset": lambda: choice([asset, named, SANDBOX_RECORDS[1].id]),
-            "beneficiary": lambda: account,
             "debtor": lambda: choice([account, *givers]),
             "freeze_end": lambda: choice([0, self.now + DAY_MS * choice([0, 3, 4, 30, 367])]),
-            "holder": lambda: account,
             "issuer": lambda: choice([admin, account]),
             "keys": lambda: (key_weight(f"new {choice(range(9))}"),),
             "legs": lambda: legs[: choice([1, 2])],
@@ -491,7 +507,6 @@ class Player:
                 Share(each, Amount(3)) for each in dict.fromkeys([account, other])
             ),
             "title": lambda: title,
-            "to": lambda: account,
             "until_ms": lambda: TimeMs(self.now + DAY_MS * choice([0, 1, 3, 30, 300, 3000])),
             "witnesses": lambda: choice([(), (other,), claimants[:4]]),
         }

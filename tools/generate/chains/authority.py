@@ -26,8 +26,12 @@ from tools.generate.chains.weighted import by, weighted_economy
 UNSIGNED = "insufficient_signatures"
 
 
-def _every_operation(script: Script) -> None:
-    """Run each operation without its actor's signature, with too little weight, and with enough."""
+Row = tuple[str, Threshold, Operation, list[str]]
+"""An actor, its threshold, an operation, and the other accounts that must sign."""
+
+
+def operation_rows(script: Script) -> list[Row]:
+    """Return rows that succeed one after another, and that include every operation."""
     admin = Threshold.ADMIN
     transfer = Threshold.TRANSFER
     until_ms = script.chain.until()
@@ -37,8 +41,7 @@ def _every_operation(script: Script) -> None:
     legs = make.leg("alice", "bob", MYR, 1), make.leg("bob", "alice", MYR, 2)
     offer = make.propose_settlement(until_ms, *legs, witnesses=("bank",))
     offer_id = settlement_id(address("alice"), offer)
-    # Each row has the actor, its threshold, the operation, and the other accounts that must sign.
-    rows: list[tuple[str, Threshold, Operation, list[str]]] = [
+    rows: list[Row] = [
         ("central", admin, college, []),
         ("central", admin, make.grant("bank", AssetClass.DEPOSIT, until_ms), []),
         ("central", admin, RevokeLicence(None, "bank", AssetClass.DEPOSIT), []),
@@ -70,19 +73,24 @@ def _every_operation(script: Script) -> None:
     covered = {type(row[2]) for row in rows}
     missing = [name for name, kind in OPERATIONS.items() if kind not in covered]
     assert not missing, (
-        f"add a row in which {', '.join(missing)} succeeds to `rows` in _every_operation, "
+        f"add a row in which {', '.join(missing)} succeeds to `rows` in operation_rows, "
         "in tools/generate/chains/authority.py"
     )
-    for actor, threshold, operation, others in rows:
+    return rows
+
+
+def _every_operation(script: Script) -> None:
+    """Run each operation without its actor's signature, with too little weight, and with enough."""
+    for actor, threshold, operation, others in operation_rows(script):
         name = name_of(type(operation))
         relayed = by(actor, operation)
         signers = ["carol", *others]
         case = f"{name}: the source has not signed"
         script.check(case, UNSIGNED, "carol", relayed, signers=signers)
-        if threshold is admin:
+        if threshold is Threshold.ADMIN:
             case = f"{name}: the sender meets only its transfer threshold"
             script.check(case, UNSIGNED, actor, operation, signers=[f"{actor} clerk", *others])
-        key = actor if threshold is admin else f"{actor} clerk"
+        key = actor if threshold is Threshold.ADMIN else f"{actor} clerk"
         case = f"{name}: the source meets its {threshold.value} threshold exactly"
         script.check(case, "ok", "carol", relayed, signers=[*signers, key])
 
