@@ -116,13 +116,13 @@ def find_bottleneck(
         )
     if recording.is_interrupted:
         return Bottleneck("unknown", "Not known, because the run was interrupted.")
-    if recording.describe_generator_limit():
-        return _explain_generator_limit(recording, has_urls=has_urls)
     errors = sent - len(recording.succeeded_s) - recording.count_rejections(OVERLOAD_CODES)
     has_many_errors = errors > ERROR_SHARE_MAX * sent
     # The benchmark's payments are all valid, so even one that failed in a block spoils the result.
     if recording.failed or has_many_errors or not recording.succeeded_s:
         return Bottleneck("errors", "Not known, because too many transactions did not succeed.")
+    if recording.describe_generator_limit():
+        return _explain_generator_limit(recording, has_urls=has_urls)
     is_overloaded = recording.describe_overload() is not None
     if recording.stage.rate is not None and not is_overloaded:
         return Bottleneck(
@@ -148,8 +148,10 @@ def _explain_generator_limit(recording: Recording, *, has_urls: bool) -> Bottlen
     if recording.lacks_connections:
         sentences.append(
             f"Its {CONNECTIONS_PER_NODE} connections to each node mostly waited for the round "
-            "trip. Use a larger --batch, name more nodes with --url, or run it closer to them."
+            "trip. Name more nodes with --url, or run it closer to them."
         )
+        if not recording.read_latencies_ms:
+            sentences.append("A larger --batch needs fewer requests.")
     if recording.is_reader_behind:
         sentences.append(
             "It read the blocks late, which counts as latency. Run it on an idle machine with a "

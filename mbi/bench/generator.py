@@ -31,7 +31,7 @@ from ledger.values import format_address
 from mbi.bench.http import RETRY_DELAY_S, HttpConnection, HttpResponse
 from mbi.bench.load import CONNECTIONS_PER_NODE, PAYMENTS_PER_READ, WORKLOADS, Load, Plan, Stage
 from mbi.bench.reader import BlockIds, BlockReader
-from mbi.bench.recording import Recording
+from mbi.bench.recording import Recording, percentiles
 from mbi.bench.target import Target
 from mbi.bench.usage import sample_usage
 from mbi.errors import Unreachable
@@ -163,7 +163,7 @@ class Generator:
         finally:
             for url in self._target.urls:
                 self._close_connections(url)
-            self.recording.reader_lag_s = self._reader.lag_s
+            self.recording.reader_lag_s = percentiles(self._reader.lags_s)["p90"] or 0.0
             self.recording.usage = (usage_before, await sample_usage(self._target))
 
     def _end_load_at(self, time_s: float) -> None:

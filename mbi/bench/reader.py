@@ -4,15 +4,15 @@ Requests for the next several blocks are always open, so a block costs no round 
 Each *lane* is one such request: it reads every ``LANES``-th height.
 
 The blocks come from one node, the *watched* node. If it has delivered nothing for half a second
-although the next block exists, all nodes are asked, and the first to deliver it is then watched.
+although the next block exists, or is that far behind another node, all nodes are asked. The first
+to deliver the block is then watched.
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from contextlib import closing
 from typing import Final, NamedTuple
 
@@ -49,6 +49,7 @@ class _Report(NamedTuple):
 
     height: int
     time_s: float
+    url: NodeUrl
 
 
 class BlockReader:
@@ -63,8 +64,8 @@ class BlockReader:
     def __init__(
         self, urls: Sequence[NodeUrl], first_height: int, on_block: Callable[[BlockIds], None]
     ) -> None:
-        self.lag_s = 0.0
-        """The longest time for which a block was unread after the watched node had reported it."""
+        self.lags_s: list[float] = []
+        """Regular samples of how long ago the watched node reported a block that is unread."""
         self._on_block = on_block
         self._next_heights = [first_height + lane for lane in range(LANES)]
         self._known_height = first_height - 1
@@ -74,8 +75,8 @@ class BlockReader:
         self._is_asked = {url: asyncio.Event() for url in urls}
         self._watched = urls[0]
         self._is_asked[self._watched].set()
-        self._reports: deque[_Report] = deque()
-        """The reports of watched nodes whose blocks may still be unread, oldest first."""
+        self._reports: list[_Report] = []
+        """The reports whose blocks have not all been read, oldest first."""
 
     @property
     def has_unread_blocks(self) -> bool:
@@ -85,8 +86,8 @@ class BlockReader:
     def on_status(self, url: NodeUrl, height: int) -> None:
         """Record the height that a node has just reported."""
         self._known_height = max(self._known_height, height)
-        if url is self._watched:
-            self._reports.append(_Report(height, time.monotonic()))
+        if height >= min(self._next_heights):
+            self._reports.append(_Report(height, time.monotonic(), url))
 
     async def run(self) -> None:
         """Read blocks until cancelled."""
@@ -96,19 +97,19 @@ class BlockReader:
                     tasks.create_task(self._read_lane(url, lane))
             while True:
                 await asyncio.sleep(CHECK_INTERVAL_S)
-                self._measure_lag()
+                self.lags_s.append(self._lag_s([self._watched]))
                 if self._is_overdue():
                     for is_asked in self._is_asked.values():
                         is_asked.set()
 
     def _is_overdue(self) -> bool:
-        return self.has_unread_blocks and time.monotonic() - self._advanced_s > TAKEOVER_S
+        is_stalled = self.has_unread_blocks and time.monotonic() - self._advanced_s > TAKEOVER_S
+        return is_stalled or self._lag_s(self._is_asked) > TAKEOVER_S
 
-    def _measure_lag(self) -> None:
-        while self._reports and self._reports[0].height < min(self._next_heights):
-            self._reports.popleft()
-        if self._reports:
-            self.lag_s = max(self.lag_s, time.monotonic() - self._reports[0].time_s)
+    def _lag_s(self, urls: Container[NodeUrl]) -> float:
+        """Return how long ago one of these nodes first reported a block that is still unread."""
+        now_s = time.monotonic()
+        return max((now_s - each.time_s for each in self._reports if each.url in urls), default=0.0)
 
     async def _read_lane(self, url: NodeUrl, lane: int) -> None:
         with closing(HttpConnection(url)) as connection:
@@ -132,6 +133,7 @@ class BlockReader:
             self._advanced_s = time.monotonic()
         self._next_heights[lane] += LANES
         self._known_height = max(self._known_height, block.height)
+        self._reports = [each for each in self._reports if each.height >= min(self._next_heights)]
         self._on_block(block)
 
     def _watch(self, url: NodeUrl) -> None:

@@ -29,8 +29,10 @@ RATE_LIMIT_CODES: Final = frozenset(
 )
 OVERLOAD_CODES: Final = RATE_LIMIT_CODES | {"mempool_full", "sender_quota"}
 """Rejections that are the correct response to more load than a node can take."""
-GENERATOR_LAG_S_MAX: Final = 0.5
-"""The load generator is behind if it reads a block or sends its last request later than this."""
+READER_LAG_S_MAX: Final = 0.5
+"""The load generator is behind if it keeps reading blocks later than this."""
+SENDING_LAG_S_MAX: Final = 0.1
+"""An open loop is behind if it sends its last request later than this."""
 CONNECTIONS_BUSY: Final = 0.75
 """The connections can limit the load if the distance alone takes this share of their time."""
 PERCENTILES: Final = {"p50": 50, "p90": 90, "p99": 99, "max": 100}
@@ -77,12 +79,12 @@ class Recording:
     last_sent_s: float = 0.0
     """Time at which the last transaction was actually sent."""
     reader_lag_s: float = 0.0
-    """The longest time for which a block was unread after its node had reported it."""
+    """How far the reading of blocks was behind the node's reports, for a tenth of the stage."""
 
     @property
     def is_reader_behind(self) -> bool:
         """Whether blocks were read so late that the figures understate the network."""
-        return self.reader_lag_s > GENERATOR_LAG_S_MAX
+        return self.reader_lag_s > READER_LAG_S_MAX
 
     @property
     def requests_per_s_max(self) -> float:
@@ -96,7 +98,10 @@ class Recording:
             return False
         stage = self.stage
         if stage.concurrency is None:
-            could_send_more = self.last_sent_s > self.load_s + GENERATOR_LAG_S_MAX
+            # A request that finds a free connection is sent before the load ends.
+            could_send_more = self.last_sent_s > self.load_s + SENDING_LAG_S_MAX
+        elif self.read_latencies_ms:
+            could_send_more = True  # Reads occupy the connections, whatever the number in flight.
         else:
             connection_count = CONNECTIONS_PER_NODE * len(self.round_trips_s)
             could_send_more = stage.concurrency // stage.request_size > connection_count

@@ -90,6 +90,7 @@ def serving(node: FakeNode) -> Iterator[FakeNode]:
             self.do_GET()
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        server.socket.listen(128)  # The default of 5 drops some of a client's parallel connections.
         node.url = f"http://127.0.0.1:{server.server_port}"
         threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.005}).start()
         try:
