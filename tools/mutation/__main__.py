@@ -107,7 +107,7 @@ def print_row(*cells: Any) -> None:
 
 def expand_modules(modules: dict[str, list[str]]) -> dict[str, list[str]]:
     """Replace each glob pattern for modules by the paths that it matches."""
-    expanded = {}
+    expanded: dict[str, list[str]] = {}
     for module_pattern, function_patterns in modules.items():
         paths = sorted(Path().glob(module_pattern))
         if not paths:
