@@ -138,6 +138,8 @@ class Recording:
 
     def describe_generator_limit(self) -> str | None:
         """Return the sign that the figures measure the load generator, or None."""
+        if self.count_rejections(OVERLOAD_CODES) > REJECTED_SHARE_MAX * len(self.due_s):
+            return None  # The nodes did not even take the load that was sent.
         signs = []
         if self.is_reader_behind:
             signs.append(f"fell at least {self.reader_lag_s:.1f} s behind in reading the blocks")
