@@ -6,7 +6,9 @@ each row of ``tools/generate/chains/authority.py``, and so for every operation.
 
 from __future__ import annotations
 
+import inspect
 import json
+import sys
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
@@ -34,6 +36,9 @@ from tests.support.vectors import FOLDER, load
 
 MAY_DEBIT_BLOCKED_ACCOUNTS = {OrderHold}
 """The operations that may take money from a frozen or suspended account: an agency's order."""
+
+MAY_SKIP_CONTROLS = {"assets", "orders", "settlements", "titles"}
+"""The instruments that mint, burn, lock or deliver, and so need the unchecked helpers."""
 
 FROZEN = {"frozen_until_ms": TIME_MS_MAX}
 SUSPENDED = {"status": AccountStatus.SUSPENDED}
@@ -117,6 +122,16 @@ def test_no_operation_takes_the_money_of_a_blocked_account(blocked: dict[str, An
         "add a row for each new operation to tools/generate/chains/authority.py, "
         "and run: python -m tools.generate"
     )
+
+
+def test_only_the_listed_instruments_use_the_unchecked_helpers() -> None:
+    for module in {kind.__module__ for kind in OPERATIONS.values()}:
+        skips_controls = "_unchecked(" in inspect.getsource(sys.modules[module])
+        assert not skips_controls or module.rpartition(".")[2] in MAY_SKIP_CONTROLS, (
+            f"{module} uses a helper that skips pauses, sandboxes, charges and other controls; "
+            "call ledger.instruments.transfers.transfer, or apply each control yourself and add "
+            "the module to MAY_SKIP_CONTROLS"
+        )
 
 
 @pytest.mark.parametrize(
