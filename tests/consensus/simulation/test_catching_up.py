@@ -4,14 +4,16 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
+from functools import partial
 from unittest.mock import patch
 
 import pytest
 
-from consensus import blocks, catchup
-from consensus.messages import CertificateMessage, Proposal
+from consensus import blocks, catchup, rules
+from consensus.messages import CertificateMessage, Proposal, Status, make_certificate
 from consensus.rules import time_gap_ms
 from ledger.validators import Vote, VoteKind
+from ledger.values import Epoch, View, encode
 from node.blocks.validation import TIME_AHEAD_MS_MAX
 from node.sync import fetches
 from p2p.messages import ChainResponse, GetChain, Message, Response
@@ -92,6 +94,59 @@ def test_a_silent_leader_gets_only_the_normal_time_once_the_run_is_final() -> No
     payment = scenario.clients.submit(0)
     scenario.drop(lambda _, message: isinstance(message, Proposal) and message.view == view)
     scenario.wait_final(payment, 4_000)
+
+
+@pytest.mark.parametrize("told_turns", [(0,), (1,), (1, 2, 3)], ids=["leader", "one", "others"])
+@pytest.mark.parametrize("delay_ms", [1, 150])
+def test_an_old_finalization_that_only_some_validators_get_costs_no_leader_its_turn(
+    told_turns: tuple[int, ...], delay_ms: int
+) -> None:
+    """It halves their gap, and arrives just after the leader's periodic status (TM4)."""
+    scenario = Scenario(Options(observers=1))
+    world = scenario.world
+    sent: list[tuple[int, Message]] = []
+
+    def withhold_and_record(source: int, target: int, message: Message) -> Message | None:
+        if target == (source + 1) % 4:  # This is one copy of each broadcast.
+            sent.append((source, message))
+        return None if is_finalize_vote(target, message) else message
+
+    def count_statuses() -> Counter[int]:
+        return Counter(source for source, message in sent if isinstance(message, Status))
+
+    def votes(kind: VoteKind) -> list[Vote]:
+        return [vote for _, vote in sent if isinstance(vote, Vote) and vote.kind is kind]
+
+    for index, node in world.nodes.items():
+        node.filter = partial(withhold_and_record, index)
+    scenario.clients.submit(0)
+    assert scenario.wait(HOUR_MS, lambda: time_gap_ms(execution_lag(world) + 1) >= 16_000)
+    scenario.clients.submit(0)  # This payment stays pending, so the view stays active.
+    scenario.wait(10_000)
+    withheld = {
+        vote.voter: vote
+        for vote in votes(VoteKind.FINALIZE)
+        if world.checker.headers[vote.value.block_hash].height == rules.TIME_GAP_STEP
+    }
+    finalization = make_certificate(world.universe.validators, list(withheld.values()))
+    view = scenario.process(0).replica.view
+    leader = world.leader(Epoch(0), view)
+    told = [world.leader(Epoch(0), View(view + turn)) for turn in told_turns]
+    for link in world.net.links.values():
+        link.delay_min_ms = delay_ms
+    sent.clear()
+    assert scenario.wait(2_000, lambda: count_statuses()[leader] > 0)
+    scenario.wait(delay_ms + 10)  # The status arrives, and nobody has anything to respond with.
+
+    sent.clear()
+    for index in told:
+        world.nodes[index].on_packet(OBSERVER, encode(CertificateMessage((finalization,))))
+    scenario.wait(4 * delay_ms + 50)
+    statuses = count_statuses()
+    scenario.wait_all("in the next view", lambda p: p.replica.view > view, 2_000, range(5))
+    assert not votes(VoteKind.NULLIFY)
+    assert statuses[told[0]] == 1
+    assert statuses[OBSERVER] == 0
 
 
 def test_moving_the_clocks_forward_ends_the_wait_of_a_leader() -> None:
