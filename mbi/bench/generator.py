@@ -31,7 +31,7 @@ from ledger.values import format_address
 from mbi.bench.http import RETRY_DELAY_S, HttpConnection, HttpResponse
 from mbi.bench.load import CONNECTIONS_PER_NODE, PAYMENTS_PER_READ, WORKLOADS, Load, Plan, Stage
 from mbi.bench.reader import BlockIds, BlockReader
-from mbi.bench.recording import Recording, percentiles
+from mbi.bench.recording import BlockWait, Recording, percentiles
 from mbi.bench.target import Target
 from mbi.bench.usage import sample_usage
 from mbi.errors import Unreachable
@@ -74,6 +74,7 @@ class _Problem(Struct):
 
 class _Status(Struct):
     height: int
+    network_height: int
 
 
 class _Mempool(Struct):
@@ -229,6 +230,7 @@ class Generator:
                 await asyncio.sleep(due_s - self.elapsed_s)
         self.recording.due_s.update(dict.fromkeys(numbers, due_s))
         self.recording.last_sent_s = self.elapsed_s
+        self.recording.sent_s.update(dict.fromkeys(numbers, self.recording.last_sent_s))
         self._load.sent = max(self._load.sent, stop)
         return numbers
 
@@ -366,14 +368,32 @@ class Generator:
 
     async def _read_status(self, url: NodeUrl, connection: HttpConnection) -> bool:
         """Return whether a node responds. A rate limit is a response, but an error page is not."""
+        asked_s = self.elapsed_s
         try:
             response = await connection.request("/v1/status")
             if response.status != HTTPStatus.TOO_MANY_REQUESTS:
                 status = msgspec.json.decode(response.body, type=_Status)
                 self._reader.on_status(url, status.height)
+                await self._record_block_wait(connection, status.network_height, asked_s)
         except (Unreachable, msgspec.DecodeError):
             return False
         return True
+
+    async def _record_block_wait(
+        self, connection: HttpConnection, height: int, asked_s: float
+    ) -> None:
+        """Start or lengthen the wait for the block after ``height``, which a node has reported.
+
+        Only the nodes' responses count, so neither a late reader nor a lost transaction can make
+        a stall appear. ``asked_s`` is the last time at which the height was certainly current.
+        """
+        if height < self._reader.known_height:
+            return  # This node is behind.
+        waits = self.recording.block_waits
+        if wait := waits.get(height):
+            wait.length_s = max(wait.length_s, asked_s - wait.start_s)
+        elif await _read_mempool_size(connection):
+            waits.setdefault(height, BlockWait(start_s=self.elapsed_s))
 
     def _abandon(self, url: NodeUrl) -> None:
         """Stop waiting for a failed node, so that it does not hold up the load on the others."""
@@ -416,13 +436,22 @@ class Generator:
         """Return the most pending transactions on any node, or ``default`` if none responds."""
         sizes = []
         for url in self._target.urls:
-            connection = HttpConnection(url, HEALTH_TIMEOUT_S)
-            with closing(connection), suppress(Unreachable, msgspec.DecodeError):
-                response = await connection.request("/v1/mempool")
-                sizes.append(msgspec.json.decode(response.body, type=_Mempool).transactions)
-                # The reader must know of the blocks that have emptied this mempool.
-                await self._read_status(url, connection)
+            with closing(HttpConnection(url, HEALTH_TIMEOUT_S)) as connection:
+                size = await _read_mempool_size(connection)
+                if size is not None:
+                    sizes.append(size)
+                    # The reader must know of the blocks that have emptied this mempool.
+                    await self._read_status(url, connection)
         return max(sizes, default=default)
+
+
+async def _read_mempool_size(connection: HttpConnection) -> int | None:
+    """Return the number of a node's pending transactions, or None if the node does not say."""
+    try:
+        response = await connection.request("/v1/mempool")
+        return msgspec.json.decode(response.body, type=_Mempool).transactions
+    except (Unreachable, msgspec.DecodeError):
+        return None
 
 
 def _interpret(response: HttpResponse, numbers: range, *, is_batch: bool) -> _Reply:

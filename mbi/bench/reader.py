@@ -68,7 +68,7 @@ class BlockReader:
         """Regular samples of how long ago the watched node reported a block that is unread."""
         self._on_block = on_block
         self._next_heights = [first_height + lane for lane in range(LANES)]
-        self._known_height = first_height - 1
+        self.known_height = first_height - 1
         """The greatest height that any node is known to have."""
         self._advanced_s = time.monotonic()
         """The time at which the lowest unread block last changed."""
@@ -81,11 +81,11 @@ class BlockReader:
     @property
     def has_unread_blocks(self) -> bool:
         """Whether a block is known to be final, but has not arrived."""
-        return min(self._next_heights) <= self._known_height
+        return min(self._next_heights) <= self.known_height
 
     def on_status(self, url: NodeUrl, height: int) -> None:
         """Record the height that a node has just reported."""
-        self._known_height = max(self._known_height, height)
+        self.known_height = max(self.known_height, height)
         if height >= min(self._next_heights):
             self._reports.append(_Report(height, time.monotonic(), url))
 
@@ -132,7 +132,7 @@ class BlockReader:
                 self._watch(url)
             self._advanced_s = time.monotonic()
         self._next_heights[lane] += LANES
-        self._known_height = max(self._known_height, block.height)
+        self.known_height = max(self.known_height, block.height)
         self._reports = [each for each in self._reports if each.height >= min(self._next_heights)]
         self._on_block(block)
 

@@ -15,7 +15,8 @@ from __future__ import annotations
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from statistics import median_high
 from typing import Any, Final
 
 from mbi.bench.load import CONNECTIONS_PER_NODE, Stage
@@ -35,7 +36,22 @@ SENDING_LAG_S_MAX: Final = 0.1
 """An open loop is behind if it sends its last request later than this."""
 CONNECTIONS_BUSY: Final = 0.75
 """The connections can limit the load if the distance alone takes this share of their time."""
+STALL_S_MIN: Final = 3.0
+"""The shortest wait for a block that can be a stall. One failed leader costs less than this."""
+STALL_FACTOR: Final = 3
+"""A stall also lasts for at least this multiple of the stage's usual wait for a block."""
 PERCENTILES: Final = {"p50": 50, "p90": 90, "p99": 99, "max": 100}
+
+
+@dataclass(slots=True)
+class BlockWait:
+    """A period during which a node had pending transactions and the chain's height did not change.
+
+    It comes from the periodic health checks, so the true wait can be about a second longer.
+    """
+
+    start_s: float
+    length_s: float = 0.0
 
 
 @dataclass(slots=True)
@@ -51,6 +67,8 @@ class Recording:
     """Duration of the load. It is less than the planned duration if the stage ended early."""
     due_s: dict[int, float] = field(default_factory=dict)
     """Time at which each sent transaction was due."""
+    sent_s: dict[int, float] = field(default_factory=dict)
+    """Time at which each transaction was actually sent, which is later if it had no connection."""
     succeeded_s: dict[int, float] = field(default_factory=dict)
     """Time at which each successful transaction was seen in a finalized block."""
     failed: dict[int, str] = field(default_factory=dict)
@@ -80,6 +98,21 @@ class Recording:
     """Time at which the last transaction was actually sent."""
     reader_lag_s: float = 0.0
     """How far the reading of blocks was behind the node's reports, for a tenth of the stage."""
+    block_waits: dict[int, BlockWait] = field(default_factory=dict)
+    """The waits for the next block that the health checks saw, by the height of the chain."""
+
+    @property
+    def stalls(self) -> list[BlockWait]:
+        """The waits for a block that took several seconds, and much longer than the others."""
+        waits = self.block_waits.values()
+        stalls = []
+        for wait in waits:
+            if wait.length_s < STALL_S_MIN:
+                continue
+            others_s = [other.length_s for other in waits if other is not wait]
+            if not others_s or wait.length_s >= STALL_FACTOR * median_high(others_s):
+                stalls.append(wait)
+        return stalls
 
     @property
     def is_reader_behind(self) -> bool:
@@ -93,7 +126,10 @@ class Recording:
 
     @property
     def lacks_connections(self) -> bool:
-        """Whether requests had to wait for a connection, mainly because the nodes are far away."""
+        """Whether requests had to wait for a connection, mainly because the nodes are far away.
+
+        More connections would not help if the nodes did not keep up with what was sent.
+        """
         if not self.round_trips_s:
             return False
         stage = self.stage
@@ -108,7 +144,11 @@ class Recording:
         requests = len(self.due_s) // stage.request_size
         requests += sum(map(len, self.read_latencies_ms.values()))
         requests_per_s = per_second(requests, max(self.load_s, self.last_sent_s))
-        return could_send_more and requests_per_s >= CONNECTIONS_BUSY * self.requests_per_s_max
+        if not could_send_more or requests_per_s < CONNECTIONS_BUSY * self.requests_per_s_max:
+            return False
+        # Judge the nodes without the time for which the transactions waited for a connection.
+        as_sent = replace(self, due_s=self.sent_s, load_s=max(self.load_s, self.last_sent_s))
+        return as_sent.describe_overload() is None
 
     @property
     def unknown(self) -> int:
