@@ -389,6 +389,7 @@ class Generator:
         """
         if height < self._reader.known_height:
             return  # This node is behind.
+        self.recording.height_seen_s.setdefault(height, self.elapsed_s)
         waits = self.recording.block_waits
         if wait := waits.get(height):
             wait.length_s = max(wait.length_s, asked_s - wait.start_s)

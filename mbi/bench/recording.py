@@ -16,7 +16,8 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
-from statistics import median_high
+from itertools import pairwise
+from statistics import median_low
 from typing import Any, Final
 
 from mbi.bench.load import CONNECTIONS_PER_NODE, Stage
@@ -39,7 +40,7 @@ CONNECTIONS_BUSY: Final = 0.75
 STALL_S_MIN: Final = 3.0
 """The shortest wait for a block that can be a stall. One failed leader costs less than this."""
 STALL_FACTOR: Final = 3
-"""A stall also lasts for at least this multiple of the stage's usual wait for a block."""
+"""A stall also lasts for at least this multiple of the stage's usual time between blocks."""
 PERCENTILES: Final = {"p50": 50, "p90": 90, "p99": 99, "max": 100}
 
 
@@ -98,19 +99,23 @@ class Recording:
     """Time at which the last transaction was actually sent."""
     reader_lag_s: float = 0.0
     """How far the reading of blocks was behind the node's reports, for a tenth of the stage."""
+    height_seen_s: dict[int, float] = field(default_factory=dict)
+    """Time at which a health check first saw the chain at each height, by height."""
     block_waits: dict[int, BlockWait] = field(default_factory=dict)
     """The waits for the next block that the health checks saw, by the height of the chain."""
 
     @property
     def stalls(self) -> list[BlockWait]:
-        """The waits for a block that took several seconds, and much longer than the others."""
-        waits = self.block_waits.values()
+        """The waits for a block that took several seconds, and much longer than other blocks."""
+        seen = sorted(self.height_seen_s.items())[1:]  # The first height began before the stage.
+        intervals_s = {height: end_s - start_s for (height, start_s), (_, end_s) in pairwise(seen)}
         stalls = []
-        for wait in waits:
+        for height, wait in self.block_waits.items():
             if wait.length_s < STALL_S_MIN:
                 continue
-            others_s = [other.length_s for other in waits if other is not wait]
-            if not others_s or wait.length_s >= STALL_FACTOR * median_high(others_s):
+            others_s = [length_s for other, length_s in intervals_s.items() if other != height]
+            # At a low rate, up to half of the intervals are idle periods, so take the low median.
+            if not others_s or wait.length_s >= STALL_FACTOR * median_low(others_s):
                 stalls.append(wait)
         return stalls
 
@@ -148,7 +153,7 @@ class Recording:
             return False
         # Judge the nodes without the time for which the transactions waited for a connection.
         as_sent = replace(self, due_s=self.sent_s, load_s=max(self.load_s, self.last_sent_s))
-        return as_sent.describe_overload() is None
+        return not self.stalls and as_sent.describe_overload() is None
 
     @property
     def unknown(self) -> int:
