@@ -65,7 +65,7 @@ from mbi.localnet.network import (
     require_free_ports,
 )
 from mbi.sdk.client import Client
-from mbi.sdk.keys import Key
+from mbi.sdk.keys import DEV_DIRECTORY_PREFIX, Key
 from node.home.files import create_file, replace_file
 from node.home.keyfiles import PRIVATE_FILE_MODE
 
@@ -595,7 +595,7 @@ def dev(
     nodes = plan_nodes(validators, observers, port)
     require_free_ports(nodes)
     output = session.output
-    directory = Path(tempfile.mkdtemp(prefix="mbi-dev-"))
+    directory = Path(tempfile.mkdtemp(prefix=DEV_DIRECTORY_PREFIX))
     written_file: Path | None = None
     try:
         with output.busy("creating keys, genesis and databases"):

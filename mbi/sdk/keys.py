@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import os
+import re
 import secrets
 from pathlib import Path
-from typing import Protocol, Self
+from typing import Final, Protocol, Self
 
 from ledger.crypto import SEED_BYTES, SigningKey
 from ledger.errors import hide_secrets
@@ -14,6 +15,11 @@ from ledger.values import PublicKey, Signature, format_address
 from mbi.errors import MbiError, UsageError
 from mbi.sdk.urls import plain_text
 from node.errors import KeyFileError
+
+DEV_DIRECTORY_PREFIX: Final = "mbi-dev-"
+"""The start of the name of the temporary directory in which ``mbi dev`` keeps a network."""
+_DEV_KEY_DIRECTORY: Final = re.compile(rf".*/{DEV_DIRECTORY_PREFIX}([a-z0-9_]{{8}}|XXXX)/accounts")
+"""``tempfile`` appends eight random characters to the prefix. The README shows them as XXXX."""
 
 
 class Signer(Protocol):
@@ -58,6 +64,7 @@ class Key(SigningKey):
         from node.home import keyfiles  # This import is slow and rarely needed.
 
         file = expand_home(path)
+        reject_stale_key_directory(file.parent)
         try:
             if keyfiles.is_hardware_key(file):
                 return _KeyInHardware(keyfiles.open_key(file, passphrase))
@@ -74,8 +81,10 @@ class Key(SigningKey):
         """
         from node.home.keyfiles import write_key
 
+        file = expand_home(path)
+        reject_stale_key_directory(file.parent)
         try:
-            write_key(expand_home(path), self._seed, passphrase)
+            write_key(file, self._seed, passphrase)
         except (KeyFileError, ValueError) as error:
             raise UsageError(str(error)) from error
 
@@ -108,6 +117,21 @@ class _KeyInHardware(Key):
 def default_address(signer: Signer) -> str:
     """Return the address that an account gets if it is registered with only the signer's key."""
     return format_address(address_of(PublicKey(signer.public_key)))
+
+
+def reject_stale_key_directory(directory: Path, source: str = "the key file's path") -> None:
+    """Raise :class:`UsageError` for the key directory of an ``mbi dev`` that has stopped.
+
+    Args:
+        directory: A key directory, which need not exist.
+        source: Where the directory's name came from, such as ``MBI_KEYS``.
+    """
+    if _DEV_KEY_DIRECTORY.fullmatch(str(directory)) and not os.path.exists(directory):
+        raise UsageError(
+            f"the key directory {directory} (from {source}) does not exist; `make dev` and "
+            "`mbi dev` create new keys at each start and delete them when they stop, so copy the "
+            "new `export MBI_KEYS` line from the output of the running network"
+        )
 
 
 def expand_home(path: str | os.PathLike[str]) -> Path:

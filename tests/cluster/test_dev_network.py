@@ -18,7 +18,7 @@ from mbi.sdk.client import Client
 from tests.cluster.cluster import free_port
 from tests.cluster.programs import MBI, has_ended
 from tests.cluster.waiting import DEADLINE_S, wait_until
-from tests.unit.mbi.commands import mbi, mbi_json
+from tests.unit.mbi.commands import mbi, mbi_error, mbi_json
 
 ERRORS: Final = Path("errors")
 PAY: Final = "tx send --from alice --asset issuer/MYR --amount 0.50 --wait --to"
@@ -102,6 +102,7 @@ def test_new_user_starts_a_network_pays_and_stops_it(dev: Dev) -> None:
     assert "all nodes stopped" in printed + ERRORS.read_text()
     assert dev.all_nodes_exited()
     assert not dev.directory.exists()
+    assert "copy the new `export MBI_KEYS` line" in mbi_error("account new nora")
 
 
 @pytest.mark.parametrize("dev", ["--json --empty --observers 0"], indirect=True)

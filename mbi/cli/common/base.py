@@ -65,6 +65,8 @@ class Session:
         self.output = Output(is_json)
         self.flags: dict[str, str] = {}
         """Settings given on the command line, by field name of :class:`Settings`."""
+        self._keys_source = "the default settings"
+        """Where the key directory's name came from. Loading :attr:`settings` sets this."""
         self.chain_id: str | None = None
         """The value of ``--chain-id``."""
         self.asset_decimals: dict[str, int] = {}
@@ -87,14 +89,22 @@ class Session:
         sources = list(self.flags)  # named in the error message if a value is invalid
         if "XDG_DATA_HOME" in os.environ:
             values["keys"] = f"{os.environ['XDG_DATA_HOME']}/mbi/keys"
+            self._keys_source = "XDG_DATA_HOME"
         if config_file.exists():
-            values |= read_toml(config_file)
+            configured = read_toml(config_file)
+            values |= configured
             sources.append(str(config_file))
+            if "keys" in configured:
+                self._keys_source = str(config_file)
         for name in Settings.__struct_fields__:
             variable = f"MBI_{name.upper()}"
             if text := os.environ.get(variable):
                 values[name] = text
                 sources.append(variable)
+        if "MBI_KEYS" in sources:
+            self._keys_source = "MBI_KEYS"
+        if "keys" in self.flags:
+            self._keys_source = "--key-dir"
         return parse_settings(values | self.flags, Settings, ", ".join(sources))
 
     def wait_timeout_s(self, default_s: float) -> float:
@@ -129,7 +139,8 @@ class Session:
 
         directory = Path(self.settings.keys)
         passphrase_file = self.settings.passphrase_file
-        return KeyStore(directory, None if passphrase_file is None else Path(passphrase_file))
+        passphrase_path = None if passphrase_file is None else Path(passphrase_file)
+        return KeyStore(directory, passphrase_path, self._keys_source)
 
     def resolve_address(self, address_or_key: str) -> str:
         """Return the argument if it is an address, or else the address of the named key."""

@@ -20,7 +20,7 @@ from ledger.errors import hide_secrets, quote_input
 from ledger.instruments.accounts import address_of
 from ledger.values import format_address
 from mbi.errors import UsageError
-from mbi.sdk.keys import expand_home
+from mbi.sdk.keys import expand_home, reject_stale_key_directory
 from node.errors import KeyFileError
 from node.home.files import create_directory
 from node.home.keyfiles import (
@@ -38,18 +38,27 @@ each guess take 0.2 s."""
 _KEY_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 
 
+def _is_path(name: str) -> bool:
+    return name.endswith(".pem") or "/" in name
+
+
 class KeyStore:
     """Lists, creates and opens the key files in a directory.
 
     Wherever a method takes a key name, it also accepts the path of a key file.
 
     Args:
-        directory: The key directory. It is created when the first key is added.
+        directory: The key directory. It is created when the first key is added, unless it belonged
+            to ``mbi dev``. Every use of such a deleted directory raises :class:`UsageError`.
         passphrase_file: File that contains the passphrase. If None, the user is prompted.
+        source: Where the directory's name came from, such as ``MBI_KEYS``, for error messages.
     """
 
-    def __init__(self, directory: Path, passphrase_file: Path | None = None) -> None:
+    def __init__(
+        self, directory: Path, passphrase_file: Path | None = None, source: str = "this command"
+    ) -> None:
         self._directory = directory
+        self._source = source
         self._passphrase_file = passphrase_file
         self._keys: dict[Path, SigningKey] = {}
         """Cache of opened keys, so that the user is prompted only once per key."""
@@ -61,28 +70,32 @@ class KeyStore:
 
     def paths(self) -> list[Path]:
         """Return the paths of all key files, sorted by name."""
+        reject_stale_key_directory(self.directory, self._source)
         return sorted(self.directory.glob("*.pem"))
 
     def path(self, name: str) -> Path:
         """Return the path of a key file, or raise :class:`UsageError` if the name is invalid."""
-        if name.endswith(".pem") or "/" in name:
-            return expand_home(name)
+        if _is_path(name):
+            path = expand_home(name)
+            reject_stale_key_directory(path.parent)
+            return path
         if not _KEY_NAME.fullmatch(name):
             raise UsageError(
                 f"invalid key name {quote_input(name)}: use up to 64 letters, digits, dots, "
                 "dashes and underscores, starting with a letter or digit"
             )
+        reject_stale_key_directory(self.directory, self._source)
         return self.directory / f"{name}.pem"
 
     def has(self, name: str) -> bool:
         """Return whether the text names an existing key file."""
-        try:
-            return self.path(name).exists()
-        except UsageError:
-            return False
+        is_well_formed = _is_path(name) or _KEY_NAME.fullmatch(name) is not None
+        return is_well_formed and self.path(name).exists()
 
     def describe(self) -> str:
         """Return the directory and the names of its keys, for an error message."""
+        if not self.directory.exists():
+            return f"the key directory {self.directory}, from {self._source}, does not exist"
         names = ", ".join(path.stem for path in self.paths()) or "none"
         return f"keys in {self.directory}: {names}"
 
@@ -119,7 +132,7 @@ class KeyStore:
         This never prompts, so it omits an encrypted key that has not been opened.
         """
         names: dict[str, str] = {}
-        with contextlib.suppress(UsageError):  # The user may have no home directory.
+        with contextlib.suppress(UsageError):  # The directory may be unknown or deleted.
             for path in self.paths():
                 if _KEY_NAME.fullmatch(path.stem) and (key := self._open_without_prompt(path)):
                     names[format_address(address_of(key.public_key))] = path.stem
