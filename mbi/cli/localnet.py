@@ -38,7 +38,7 @@ from mbi.cli.common.base import (
 from mbi.cli.common.confirm import YES_OPTION, confirm
 from mbi.cli.common.keystore import KeyStore
 from mbi.cli.common.output import Output, escape_controls, print_stream_line
-from mbi.cli.common.signals import interrupt_on_signals
+from mbi.cli.common.signals import has_signal_arrived, interrupt_on_signals
 from mbi.cli.common.units import parse_time
 from mbi.errors import OperationFailed, UsageError, command_line
 from mbi.localnet import processes, sample
@@ -614,18 +614,18 @@ def dev(
             with contextlib.suppress(KeyboardInterrupt):
                 output.document(document)
                 _print_banner(output, network, links)
-                _report_exits_forever(output, network, children)
+                _report_exits_until_stopped(output, network, children)
     finally:
         shutil.rmtree(directory, ignore_errors=True)
         if written_file is not None:
             written_file.unlink(missing_ok=True)
 
 
-def _report_exits_forever(
+def _report_exits_until_stopped(
     output: Output, network: LocalNetwork, children: dict[str, subprocess.Popen[bytes]]
 ) -> None:
     """Print a warning whenever a node process exits. The remaining nodes keep running."""
-    while True:
+    while not has_signal_arrived():
         exited = [name for name, child in children.items() if child.poll() is not None]
         for name in exited:
             event = processes.describe_exit(children.pop(name).returncode)

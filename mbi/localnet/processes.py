@@ -142,10 +142,25 @@ def run_nodes(
         if killed:
             on_progress(f"killed nodes that did not stop in time: {', '.join(killed)}")
         for child in children.values():
-            # `stop_nodes` misses a child whose pid file was deleted.
-            child.terminate()
-            child.wait()
+            stop_child(child)  # `stop_nodes` misses a child whose pid file was deleted.
         on_progress("all nodes stopped")
+
+
+def stop_child(child: subprocess.Popen[bytes]) -> None:
+    """Stop a child process if it is still running, wait for it, and set its ``returncode``.
+
+    ``Popen.wait`` can block for ever, because it needs a lock that stays held if a
+    ``KeyboardInterrupt`` has arrived inside ``Popen.poll``.
+    """
+    child.terminate()
+    if child.returncode is not None:
+        return
+    process = psutil.Process(child.pid)
+    try:
+        child.returncode = process.wait(STOP_GRACE_S)
+    except psutil.TimeoutExpired:
+        process.kill()
+        child.returncode = process.wait()
 
 
 def process_of(node: NodeEntry) -> psutil.Process | None:

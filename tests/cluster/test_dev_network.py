@@ -6,6 +6,7 @@ import json
 import os
 import signal
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -127,3 +128,39 @@ def test_killed_supervisor_leaves_no_orphans(dev: Dev) -> None:
     """Nodes exit on their own when the command that started them is gone."""
     dev.stop(signal.SIGKILL)
     wait_until("all nodes have exited", dev.all_nodes_exited)
+
+
+UNLUCKY_STOP: Final = """
+import os, runpy, signal, subprocess
+
+poll = subprocess.Popen.poll
+
+class Destructor:
+    def __del__(self):
+        signal.raise_signal(signal.SIGTERM)
+
+def inside_poll(child):
+    child._waitpid_lock.acquire()
+    signal.raise_signal(signal.SIGTERM)
+
+def inside_destructor(child):
+    Destructor()
+
+def unlucky_poll(child):
+    if os.path.exists("ready.json"):
+        subprocess.Popen.poll = poll
+        {moment}(child)
+    return poll(child)
+
+subprocess.Popen.poll = unlucky_poll
+runpy.run_module("mbi", run_name="__main__")
+"""
+"""Runs ``mbi``, and sends it SIGTERM at a chosen moment once the network is ready."""
+
+
+@pytest.mark.parametrize("moment", ["inside_poll", "inside_destructor"])
+def test_stopping_ends_whenever_the_signal_arrives(user: None, moment: str) -> None:
+    options = f"--empty --validators 1 --observers 0 --port {free_port(1)} --ready-file ready.json"
+    command = [sys.executable, "-c", UNLUCKY_STOP.format(moment=moment), "dev", *options.split()]
+    run = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
+    assert (run.returncode, run.stderr.splitlines()[-1]) == (0, "all nodes stopped"), run.stderr

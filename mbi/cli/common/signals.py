@@ -31,3 +31,11 @@ def interrupt_on_signals(*, only_once: bool = False) -> Iterator[None]:
     finally:
         for number, handler in previous_handlers.items():
             signal.signal(number, handler)
+
+
+def has_signal_arrived() -> bool:
+    """Return whether ``interrupt_on_signals(only_once=True)`` has received its one signal.
+
+    Python discards an exception in a destructor, so the ``KeyboardInterrupt`` can get lost.
+    """
+    return signal.getsignal(signal.SIGTERM) is signal.SIG_IGN
