@@ -28,10 +28,14 @@ from ledger.instruments.settlements import AffirmSettlement
 from ledger.json_codec import operation_from_json, to_json, transaction_to_json
 from ledger.operation import Operation
 from ledger.registry import EVENT_NAMES, OPERATIONS
-from ledger.text import validate_text
-from ledger.transaction import NO_SIGNATURE, OPERATIONS_MAX, DecodedTransaction, decode_transaction
+from ledger.transaction import (
+    NO_SIGNATURE,
+    OPERATIONS_MAX,
+    DecodedTransaction,
+    decode_transaction,
+    validate_memo,
+)
 from ledger.values import (
-    MEMO_BYTES_MAX,
     PublicKey,
     encode,
     parse_address,
@@ -254,7 +258,7 @@ def _build_draft(
     """
     if out is not None and add_to is not None:
         raise UsageError("specify either --out for a new draft, or --add-to for an existing one")
-    validate_text(memo or "", MEMO_BYTES_MAX)
+    validate_memo(memo or "")
     draft = UnsignedTransaction(
         operations=(),
         memo=memo,

@@ -116,7 +116,7 @@ NAIVE = datetime(2030, 1, 1)  # noqa: DTZ001
         (mbi.Request(BURN, idempotency_key=""), "idempotency key"),
         (mbi.Request(BURN, idempotency_key="a+b"), "idempotency key"),
         (mbi.Request(BURN, memo="x" * 257), "256"),
-        (mbi.Request(BURN, memo="\ud800"), "Unicode"),
+        (mbi.Request(BURN, memo="\ud800"), "memo: character U"),
         (mbi.Request(ops.Burn(asset="bank/MYR", amount="1")), "MinorUnits"),
         (mbi.Request(ops.Burn(asset="MYR", amount=mbi.MinorUnits(1))), r"Burn\.asset"),
         (mbi.Request(ops.SetStatus(account="bob", status="active")), r"SetStatus\.account"),

@@ -79,3 +79,27 @@ def test_balance_is_found_although_the_account_does_not_list_it(node: FakeNode) 
     node.documents[path] = {"balances": [], "has_more_balances": True}
     node.documents[f"{path}/balances"] = {"items": [{"asset": "issuer/MYR", "amount": "700"}]}
     assert mbi.Client(node.url).balance(KEY.address, "issuer/MYR") == 7
+
+
+@pytest.mark.parametrize(
+    ("field", "memo", "signers", "year"),
+    [
+        ("memo", "x" * 300, [KEY.public_key], 2030),
+        ("memo", "é" * 200, [KEY.public_key], 2030),
+        ("memo", "two\nlines", [KEY.public_key], 2030),
+        ("signers", "", [], 2030),
+        ("signers", "", [b"short"], 2030),
+        ("until", "", [KEY.public_key], 1960),
+    ],
+)
+def test_invalid_value_is_named_by_its_field(
+    field: str, memo: str, signers: list[bytes], year: int
+) -> None:
+    with pytest.raises(mbi.UsageError, match=field):
+        mbi.Transaction.build(
+            mbi.Request(BURN, memo=memo),
+            chain_id=CHAIN_ID,
+            sender=KEY.address,
+            signers=signers,
+            until=datetime(year, 1, 1, tzinfo=UTC),
+        )
