@@ -24,7 +24,6 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from hashlib import sha256
-from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -188,7 +187,7 @@ class Issuer:
                 reference = f"credential-{len(hashes)}"
                 anchor = self.client.get(f"/v1/anchors/{admin}", reference=reference)
             except mbi.ApiProblem as problem:
-                if problem.status != HTTPStatus.NOT_FOUND:
+                if problem.problem_code != "not_found":
                     raise
                 self._hashes[admin] = hashes
                 return hashes

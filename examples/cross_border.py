@@ -96,7 +96,7 @@ class Payment:
         try:
             used = self.client.get(path, key=self.idempotency_key)
         except mbi.ApiProblem as problem:
-            if problem.status == 404:
+            if problem.problem_code == "not_found":
                 return None
             raise
         receipt = self.client.receipt(used["transaction_id"])

@@ -69,7 +69,7 @@ func call(url string, body object, result any) []byte {
 	defer response.Body.Close()
 	text, err := io.ReadAll(response.Body)
 	if err != nil || response.StatusCode >= 300 || json.Unmarshal(text, result) != nil {
-		fail(fmt.Sprintf("%s: %s", response.Status, text))
+		fail(fmt.Sprintf("%s: %s: %s", response.Request.URL.Redacted(), response.Status, text))
 	}
 	return text
 }

@@ -61,9 +61,9 @@ def call(url: str, body: bytes | None = None) -> Any:
         with urlopen(Request(url, body, headers), timeout=60) as response:
             return json.load(response)
     except HTTPError as error:
-        exit_unconfirmed(f"{error}: {error.read().decode(errors='replace')}")
+        exit_unconfirmed(f"{url}: {error}: {error.read().decode(errors='replace')}")
     except (OSError, HTTPException, ValueError) as error:
-        exit_unconfirmed(str(error))
+        exit_unconfirmed(f"{url.rpartition('@')[2]}: {error}")  # Omit any password.
 
 
 def exit_unconfirmed(reason: str) -> NoReturn:

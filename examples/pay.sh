@@ -17,7 +17,11 @@ fail() {
     echo "Inspect the original_id if there is one. Otherwise repeat with the same key." >&2
     exit 1
 }
-call() { response=$(curl -sS --fail-with-body "$@") || fail; }
+call() {
+    response=$(curl -sS --fail-with-body "$@") && return
+    echo "the request to ${1##*@} failed" >&2 # This omits any password in the URL.
+    fail
+}
 field() { printf '%s' "$response" | jq -r ".$1"; }
 
 ed25519_header=302a300506032b6570032100 # In DER, these bytes precede the public key (RFC 8410).

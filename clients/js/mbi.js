@@ -227,6 +227,8 @@ function encodeBody(schema, chainId, signer, transaction) {
 
 // --- The HTTP client -----------------------------------------------------------------------------
 
+/** The media type of a node's error responses (RFC 9457). */
+const PROBLEM_JSON = "application/problem+json";
 /** The errors with which a node rejects a request of any kind without processing it. */
 const RATE_LIMIT_CODES = ["rate_limited", "too_many_connections"];
 const RATE_LIMIT_RETRIES = 3;
@@ -369,7 +371,7 @@ export class Client {
       options.body = JSON.stringify(body);
     }
     const result = parseJson(await this.#fetch(path, options));
-    if (result === null) throw this.#unexpectedResponse(200);
+    if (result === null) throw this.#unexpectedResponse(path, 200);
     return result;
   }
 
@@ -386,13 +388,19 @@ export class Client {
       const { response, bytes } = await this.#requestSlots.run(fetchOnce);
       if (response.ok) return bytes;
       const problem = parseJson(bytes);
-      if (typeof problem?.code !== "string") throw this.#unexpectedResponse(response.status);
+      // A proxy's JSON may have the code `not_found` too, which would pass for a missing record.
+      const isProblem = response.headers.get("Content-Type")?.startsWith(PROBLEM_JSON);
+      if (typeof problem?.code !== "string" || (response.status === 404 && !isProblem)) {
+        throw this.#unexpectedResponse(path, response.status);
+      }
       const retryAfterS = Number(response.headers.get("Retry-After") ?? 1);
       const retryAfterMs = 1000 * Math.min(retryAfterS, RETRY_AFTER_S_MAX);
       if (!RATE_LIMIT_CODES.includes(problem.code) || retries === RATE_LIMIT_RETRIES) {
         const fields = { ...problem, status: response.status, retryAfterMs };
         if (problem.original_id) fields.originalId = problem.original_id;
-        throw new MbiError(problem.code, problem.detail, fields);
+        const mayBeWrongUrl = [404, 405].includes(response.status) && problem.code !== "not_found";
+        const message = mayBeWrongUrl ? `${this.url}${path}: ${problem.detail}` : problem.detail;
+        throw new MbiError(problem.code, message, fields);
       }
       await sleep(retryAfterMs);
     }
@@ -413,8 +421,8 @@ export class Client {
     }
   }
 
-  #unexpectedResponse(status) {
-    const message = `the response (HTTP ${status}) of ${this.url} does not come from a node`;
+  #unexpectedResponse(path, status) {
+    const message = `the response (HTTP ${status}) of ${this.url}${path} does not come from a node`;
     return new MbiError("unexpected_response", message, { status });
   }
 

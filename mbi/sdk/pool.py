@@ -59,6 +59,8 @@ _NODES_PER_TIMEOUT: Final = 3
 """The number of unresponsive nodes that a call must be able to try within its timeout."""
 
 PROBLEM_JSON: Final = "application/problem+json"
+NOT_FOUND: Final = "not_found"
+"""The error for a missing record. The status 404 alone may also mean that the URL is wrong."""
 NODE_SPECIFIC_CODES: Final = frozenset({"pruned", "cursor_ahead", "forbidden_origin"})
 """The errors for which a retry is pointless at the same node, but may succeed at another node."""
 RATE_LIMIT_CODES: Final = frozenset({"rate_limited", "too_many_connections"})
@@ -307,7 +309,7 @@ def _decode(node: NodeUrl, call: Call, result: Response | NoResponse) -> Any:
         if isinstance(problem, dict) and "code" in problem:
             # An internal error may have occurred after the node had acted on the request.
             call.was_unanswered |= result.status == HTTPStatus.INTERNAL_SERVER_ERROR
-            raise _problem_error(node, result, problem)
+            raise _problem_error(node, call, result, problem)
     # No node sends a response like this one, so it probably comes from a proxy. The node may still
     # have processed the request: the proxy may have altered a successful response, or may be
     # reporting with 502 or 504 that it lost its connection to the node.
@@ -315,16 +317,22 @@ def _decode(node: NodeUrl, call: Call, result: Response | NoResponse) -> Any:
     raise _foreign_response(node, call, result)
 
 
-def _problem_error(node: NodeUrl, response: Response, document: Json) -> ApiProblem | _NodeFailure:
+def _problem_error(
+    node: NodeUrl, call: Call, response: Response, document: Json
+) -> ApiProblem | _NodeFailure:
     """Return the exception for a node's error response.
 
     The exception is a _NodeFailure if another attempt may succeed. Otherwise it is an ApiProblem,
     which ends the call.
     """
+    detail = document.get("detail", "no detail was given")
+    may_be_wrong_url = response.status in (HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED)
+    if may_be_wrong_url and document["code"] != NOT_FOUND:
+        detail = f"{node}{plain_text(call.path)}: {detail}"
     problem = ApiProblem(
         status=response.status,
         problem_code=document["code"],
-        detail=document.get("detail", "no detail was given"),
+        detail=detail,
         request_id=document.get("request_id", ""),
     )
     retry_after_s = _integer_header(response, "retry-after")

@@ -13,7 +13,6 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 from datetime import datetime, timedelta
 from decimal import Decimal
-from http import HTTPStatus
 from typing import Any, Final
 
 import msgspec
@@ -33,7 +32,7 @@ from mbi.errors import (
     UsageError,
 )
 from mbi.results import Event, Json, Receipt
-from mbi.sdk.pool import Call, NodePool
+from mbi.sdk.pool import NOT_FOUND, Call, NodePool
 from mbi.sdk.requests import validate_address
 from mbi.sdk.steps import MSGPACK, SNAPSHOT, Emit, Read, Sleep, Steps
 from mbi.sdk.transactions import Transaction
@@ -134,7 +133,7 @@ def find(pool: NodePool, path: str, **query: str) -> Steps[Json | None]:
     try:
         document: Json = yield from pool.get(path, **query)
     except ApiProblem as problem:
-        if problem.status != HTTPStatus.NOT_FOUND:
+        if problem.problem_code != NOT_FOUND:
             raise
         return None
     return document

@@ -270,8 +270,8 @@ export function ProofSection({ href, name, claim }) {
  */
 export function LoadingOrError({ error }) {
   if (!error) return null;
-  const headings = { 404: "Not found", 410: "No longer stored on this node" };
+  const headings = { not_found: "Not found", pruned: "No longer stored on this node" };
   return html`
-    <h1>${headings[error.status] ?? "This page could not be loaded"}</h1>
+    <h1>${headings[error.code] ?? "This page could not be loaded"}</h1>
     <p class="lead">${asSentence(error.message)}</p>`;
 }

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 
 from aiohttp import web
 
-from ledger.errors import InvariantViolation, LedgerError, PicklableError
+from ledger.errors import InvariantViolation, LedgerError, PicklableError, quote_input
 from node.http import problems
 from node.http.limits.per_request import Handler
 from node.http.problems import COMMON_HEADERS, Problem
@@ -83,7 +83,7 @@ class Middleware:
         except ConnectionError:
             raise  # The client has disconnected, so no response can be sent.
         except Exception as error:
-            response = _error_response(self._app, error)
+            response = _error_response(self._app, request.path, error)
         if not response.prepared:  # A stream has already sent its headers.
             add_headers(node, request, response)
         route = "none" if resource is None else resource.canonical
@@ -136,7 +136,7 @@ def _is_preflight(request: web.BaseRequest) -> bool:
     return request.method == "OPTIONS" and "Access-Control-Request-Method" in request.headers
 
 
-def _error_response(app: web.Application, error: Exception) -> web.Response:
+def _error_response(app: web.Application, path: str, error: Exception) -> web.Response:
     """Return the JSON error response for an exception that a route has raised.
 
     An unexpected exception is logged. If it shows that the node's state or database is corrupt, it
@@ -155,7 +155,10 @@ def _error_response(app: web.Application, error: Exception) -> web.Response:
             problem = problems.MethodNotAllowed(f"this path accepts only {allowed}")
             return problem.response(Allow=allowed)
         case web.HTTPNotFound():
-            return problems.NotFound("unknown path; /openapi.json lists all routes").response()
+            return problems.UnknownPath(
+                f"unknown path {quote_input(path)}; check that the node's base URL does not end in "
+                "/v1, and see /openapi.json for all routes"
+            ).response()
         case web.HTTPException():
             return problems.BadRequest(error.reason).response()
     response = problems.InternalError("the node failed to process the request").response()

@@ -219,7 +219,17 @@ class SnapshotForbidden(Problem):
 class NotFound(Problem):
     """Not found.
 
-    Check the path and the identifier.
+    Check the identifier.
+    """
+
+    status = 404
+
+
+class UnknownPath(Problem):
+    """Unknown path.
+
+    Check the path, and the node's base URL, which does not end in /v1. This error does not mean
+    that a record is missing.
     """
 
     status = 404

@@ -51,6 +51,14 @@ for (const [name, [program, ...args]] of Object.entries(PROGRAMS)) {
     }
   });
 
+  test(`the ${name} example names a wrong URL without its password`, () => {
+    const wrongUrl = `${url.replace("://", "://user:secret@")}/v1`;
+    const all = [...args, wrongUrl, keyFile, bob, "1", `${name}-invoice-4`];
+    const { stderr } = spawnSync(program, all, { encoding: "utf8" });
+    assert.ok(stderr.includes(`${new URL(url).host}/v1/v1/transactions/prepare`), stderr);
+    assert.doesNotMatch(stderr, /secret/);
+  });
+
   test(`the ${name} example names a key file that is missing or of another algorithm`, () => {
     const { privateKey } = generateKeyPairSync("ec", { namedCurve: "P-256" });
     const otherKeyFile = `${process.env.NETWORK}.p256.pem`;

@@ -14,19 +14,27 @@ from __future__ import annotations
 import time
 from collections.abc import Iterable, Mapping
 from functools import cached_property
-from http import HTTPStatus
 
 from msgspec.structs import replace
 
+from ledger.errors import InvalidName
 from ledger.instruments.assets import CreateAsset
 from ledger.instruments.settlements import AffirmSettlement, CancelSettlement, settlement_id
 from ledger.json_codec import parse_hex
 from ledger.operation import Operation
 from ledger.records import VALIDITY_WINDOW_MS_MAX
-from ledger.values import DIGEST_BYTES, TITLE_SEPARATOR, Address, Digest, grouped_units_text
+from ledger.values import (
+    DIGEST_BYTES,
+    TITLE_SEPARATOR,
+    Address,
+    Digest,
+    grouped_units_text,
+    validate_asset_id,
+)
 from mbi.errors import ApiProblem, OperationFailed, Unreachable, UsageError
 from mbi.results import Json
 from mbi.sdk.client import Client
+from mbi.sdk.pool import NOT_FOUND
 from mbi.sdk.requests import to_time_ms
 from mbi.sdk.settlements import Terms, verify_terms
 
@@ -107,12 +115,12 @@ class NodeView:
         return to_time_ms(self._client.now(), "the node's time") - time.time_ns() // 1_000_000
 
     def get(self, path: str) -> Json | None:
-        """Return the node's response, or None if the command is offline or the status is 404."""
+        """Return the node's response, or None if the record is missing or there is no node."""
         if self.status is not None and path not in self._responses:
             try:
                 self._responses[path] = self._client.get(path)
             except ApiProblem as problem:
-                if problem.status != HTTPStatus.NOT_FOUND:
+                if problem.problem_code != NOT_FOUND:
                     raise
                 self._responses[path] = None
         return self._responses.get(path)
@@ -223,10 +231,13 @@ class NodeView:
 
     def _chain_decimals(self, asset: str) -> int | None:
         """Return the decimals that the node reports, or None if offline or the asset is unknown."""
-        response = self.get(f"/v1/assets/{asset}")
         # The id may come from an untrusted file and is put into the URL as it is, so a crafted id
-        # could reach another API route or, with "..", another asset. Check that the response is
-        # about the requested asset.
+        # could reach another API route or, with "..", another asset.
+        try:
+            validate_asset_id(asset)
+        except InvalidName:
+            return None
+        response = self.get(f"/v1/assets/{asset}")
         record = (response or {}).get("asset")
         if isinstance(record, dict) and record["id"] == asset:
             return int(record["decimals"])

@@ -13,7 +13,7 @@ from typing import Annotated, Final
 
 from aiohttp import web
 
-from node.http.problems import COMMON_HEADERS, NotFound
+from node.http.problems import COMMON_HEADERS, UnknownPath
 from node.http.routing import Parser, get
 from node.node import Node
 
@@ -70,7 +70,7 @@ async def explorer_file(node: Node, name: str) -> web.Response:
     file = directory / name.removeprefix("client/")
     media_type = MEDIA_TYPES.get(PurePosixPath(name).suffix)
     if not SAFE_FILE_NAME.fullmatch(name) or media_type is None or not file.is_file():
-        raise NotFound(f"the explorer has no file {name}")
+        raise UnknownPath(f"the explorer has no file {name}")
     return web.Response(
         body=file.read_bytes(), content_type=media_type, charset="utf-8", headers=EXPLORER_HEADERS
     )

@@ -296,3 +296,16 @@ def test_commands_refuse_an_empty_key_and_a_key_with_a_relative_time(payee: str)
         assert "give a fixed time" in mbi_error(line)
     mistyped = freeze.replace("--until 2d", "--until 2020-01-01")
     assert "has already passed" in mbi_error(f"tx build {mistyped} --idempotency-key order-2")
+
+
+@pytest.mark.usefixtures("terminal")
+def test_an_unknown_path_is_not_a_missing_record(net: Devnet, proxy: Proxy, payee: str) -> None:
+    for suffix in ("/v1", "/explorer"):
+        url = net.urls[0] + suffix
+        with mbi.Client(url) as client, pytest.raises(mbi.ApiProblem, match=f"{url}/v1/status"):
+            client.balance(payee, MYR)
+        assert f"{url}/dev/faucet" in mbi_error(f"account new mary --node {url}", 1)
+
+    proxy.always("/v1/idempotency-keys/", lambda _: problem(404, "unknown_path"))
+    payment = f"--to {payee} --asset {MYR} --amount 5 --idempotency-key {new_key()}"
+    assert f"{proxy.url}/v1/idempotency-keys/" in mbi_error(f"tx send {payment} --from alice", 1)

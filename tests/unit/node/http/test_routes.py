@@ -225,10 +225,10 @@ def test_pagination_returns_every_item_exactly_once(served: Served, path: str) -
         ("/v1/transactions/" + "A" * 64, "invalid_parameter", "lower-case hex"),
         (f"/v1/transactions/{64 * 'a'}/proof?until=last", "invalid_parameter", "first or latest"),
         ("/v1/blocks/999999", "not_found", "latest block has height"),
-        ("/v1/nothing", "not_found", "/openapi.json"),
-        ("/explorer/%2e%2e/server.py", "not_found", "no file"),
-        ("/explorer/%00.js", "not_found", "no file"),
-        ("/explorer/" + "a" * 253 + ".js", "not_found", "no file"),
+        ("/v1/nothing", "unknown_path", "'/v1/nothing'"),
+        ("/explorer/%2e%2e/server.py", "unknown_path", "no file"),
+        ("/explorer/%00.js", "unknown_path", "no file"),
+        ("/explorer/" + "a" * 253 + ".js", "unknown_path", "no file"),
     ],
 )
 def test_invalid_request_returns_a_helpful_problem_document(
