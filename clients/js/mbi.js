@@ -117,12 +117,19 @@ async function derivePublicKey(secret) {
   return hex(await ed25519.getPublicKeyAsync(unhex(secret)));
 }
 
+/** Fill a typed array with random values. Node.js 18 lacks the global object for this. */
+function randomValues(array) {
+  if (globalThis.crypto?.getRandomValues) return crypto.getRandomValues(array);
+  const message = "crypto.getRandomValues is missing; use Node.js 20 or later, or a browser";
+  throw new MbiError("unsupported_runtime", message);
+}
+
 /**
  * Generate a key pair, or restore one from its private key in hex. An argument that is undefined is
  * an error, so that a missing environment variable does not silently produce a new key.
  */
 export async function newKey(...secrets) {
-  const secret = secrets.length > 0 ? secrets[0] : hex(ed25519.utils.randomSecretKey());
+  const secret = secrets.length > 0 ? secrets[0] : hex(randomValues(new Uint8Array(32)));
   const publicKey = await derivePublicKey(secret);
   // The account has one key of weight 1, and its transfer and admin thresholds are both 1.
   const address = await accountAddress([{ public_key: publicKey, weight: 1 }], 1, 1);
@@ -471,7 +478,7 @@ export class Client {
     const schema = await this.schema();
     const status = await this.#status();
     const nowMs = status.dev ? status.now_ms : Date.now();
-    const [nonce] = crypto.getRandomValues(new BigUint64Array(1));
+    const [nonce] = randomValues(new BigUint64Array(1));
     const transaction = { sender, nonce, until_ms: nowMs + validForMs, operations, memo };
     if ("idempotencyKey" in options) {
       transaction.idempotency_key = idempotencyKeyToWire(options.idempotencyKey, "idempotencyKey");

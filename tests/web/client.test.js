@@ -55,6 +55,27 @@ test("a request that is rate limited is sent again", async (context) => {
   await assert.rejects(limited.request("/v1/status"), { code: "sender_quota" });
 });
 
+test("a wrong URL is named, and never passes for a missing record", async (context) => {
+  for (const suffix of ["/v1", "/explorer"]) {
+    const wrong = new Client(client.url + suffix);
+    const message = new RegExp(`^${wrong.url}/v1/status: `);
+    await assert.rejects(wrong.request("/v1/status"), { code: "unknown_path", message });
+  }
+  const fromProxy = async () => Response.json({ code: "not_found" }, { status: 404 });
+  context.mock.method(globalThis, "fetch", fromProxy);
+  const expected = { code: "unexpected_response", message: /\/v1\/idempotency-keys/ };
+  await assert.rejects(client.request("/v1/idempotency-keys/mbi1"), expected);
+});
+
+test("without the global crypto object, the error names the Node.js version", async (context) => {
+  const key = await newKey();
+  context.mock.getter(globalThis, "crypto", () => undefined);
+  const { engines } = readJson(new URL("../../clients/js/package.json", import.meta.url));
+  const message = new RegExp(`Node.js ${engines.node.replace(">=", "")} or later`);
+  await assert.rejects(newKey(), { code: "unsupported_runtime", message });
+  await assert.rejects(client.sign(key, key.address, []), { code: "unsupported_runtime", message });
+});
+
 test("no request may be answered from a cache", async (context) => {
   const { mock } = context.mock.method(globalThis, "fetch", async () => Response.json({}));
   await client.request("/v1/status");
