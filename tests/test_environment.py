@@ -90,3 +90,9 @@ def test_other_environments_are_never_cleared(project: Path, kind: str) -> None:
     assert str(project) in run.stderr
     assert "add VENV=" in run.stderr
     assert (renamed / venv / "contents").exists()
+
+
+def test_a_path_with_a_space_is_not_taken_for_two_environments(tmp_path: Path) -> None:
+    command = ["make", "--dry-run", "clean", f"VENV={tmp_path}/original copy/.venv"]
+    run = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert "VENV must be one path without spaces" in run.stderr
