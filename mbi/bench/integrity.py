@@ -13,6 +13,8 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
+from queue import SimpleQueue
+from threading import Thread
 from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
@@ -192,7 +194,20 @@ def _read_balances(benchmark: Benchmark, url: NodeUrl, height: int) -> list[int]
 
 def _read_concurrently(read: Callable[[Item], Result], items: Iterable[Item]) -> list[Result]:
     pool = ThreadPoolExecutor(THREADS)
+    outcomes: SimpleQueue[list[Result] | Exception] = SimpleQueue()
+
+    def collect() -> None:
+        try:
+            outcomes.put(list(pool.map(read, items)))
+        except Exception as error:  # The main thread raises it.
+            outcomes.put(error)
+
     try:
-        return list(pool.map(read, items))
+        # In the main thread, Ctrl-C could leave a future locked, and `shutdown` would never end.
+        Thread(target=collect, daemon=True).start()
+        outcome = outcomes.get()
     finally:
         pool.shutdown(cancel_futures=True)
+    if isinstance(outcome, Exception):
+        raise outcome
+    return outcome

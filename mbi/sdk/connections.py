@@ -8,9 +8,10 @@ asyncio client, this one ignores the variables ``HTTP_PROXY``, ``HTTPS_PROXY`` a
 from __future__ import annotations
 
 import os
+import queue
 import ssl
 from contextlib import closing
-from typing import Final
+from typing import Any, Final
 
 from urllib3 import BaseHTTPResponse, HTTPConnectionPool, HTTPSConnectionPool, PoolManager
 from urllib3.connection import HTTPSConnection
@@ -82,7 +83,7 @@ class Connections:
         process_id = os.getpid()
         if process_id not in self._managers:
             manager = PoolManager(maxsize=IDLE_CONNECTIONS_MAX, ssl_context=self._ssl_context)
-            manager.pool_classes_by_scheme = {"http": HTTPConnectionPool, "https": _TlsPool}
+            manager.pool_classes_by_scheme = {"http": _Pool, "https": _TlsPool}
             self._managers[process_id] = manager
         return self._managers[process_id]
 
@@ -100,7 +101,31 @@ class _TlsConnection(HTTPSConnection):
             raise NewConnectionError(self, str(error)) from error
 
 
+class _IdleConnections(queue.LifoQueue[Any]):
+    """A queue that takes no lock. urllib3 never waits on it, and a list's methods are atomic.
+
+    A ``KeyboardInterrupt`` can leave the standard queue locked. urllib3's own cleanup would then
+    block for ever, and the program could not stop.
+    """
+
+    def put(self, item: Any, block: bool = True, timeout: float | None = None) -> None:
+        if len(self.queue) >= self.maxsize:
+            raise queue.Full
+        self.queue.append(item)
+
+    def get(self, block: bool = True, timeout: float | None = None) -> Any:
+        try:
+            return self.queue.pop()
+        except IndexError:
+            raise queue.Empty from None
+
+
+class _Pool(HTTPConnectionPool):
+    QueueCls = _IdleConnections
+
+
 class _TlsPool(HTTPSConnectionPool):
+    QueueCls = _IdleConnections
     ConnectionCls = _TlsConnection
 
 
