@@ -234,8 +234,6 @@ function encodeBody(schema, chainId, signer, transaction) {
 
 // --- The HTTP client -----------------------------------------------------------------------------
 
-/** The media type of a node's error responses (RFC 9457). */
-const PROBLEM_JSON = "application/problem+json";
 /** The errors with which a node rejects a request of any kind without processing it. */
 const RATE_LIMIT_CODES = ["rate_limited", "too_many_connections"];
 const RATE_LIMIT_RETRIES = 3;
@@ -396,8 +394,8 @@ export class Client {
       if (response.ok) return bytes;
       const problem = parseJson(bytes);
       // A proxy's JSON may have the code `not_found` too, which would pass for a missing record.
-      const isProblem = response.headers.get("Content-Type")?.startsWith(PROBLEM_JSON);
-      if (typeof problem?.code !== "string" || (response.status === 404 && !isProblem)) {
+      const isForeign = response.status === 404 && problem?.type !== `/problems/${problem?.code}`;
+      if (typeof problem?.code !== "string" || isForeign) {
         throw this.#unexpectedResponse(path, response.status);
       }
       const retryAfterS = Number(response.headers.get("Retry-After") ?? 1);

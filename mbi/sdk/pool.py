@@ -306,7 +306,7 @@ def _decode(node: NodeUrl, call: Call, result: Response | NoResponse) -> Any:
             return document
     if not is_success and _media_type(result) == PROBLEM_JSON:
         problem = _parse_json(result.body)
-        if isinstance(problem, dict) and "code" in problem:
+        if _is_problem_of_a_node(result.status, problem):
             # An internal error may have occurred after the node had acted on the request.
             call.was_unanswered |= result.status == HTTPStatus.INTERNAL_SERVER_ERROR
             raise _problem_error(node, call, result, problem)
@@ -315,6 +315,13 @@ def _decode(node: NodeUrl, call: Call, result: Response | NoResponse) -> Any:
     # reporting with 502 or 504 that it lost its connection to the node.
     call.was_unanswered |= is_success or result.status >= HTTPStatus.INTERNAL_SERVER_ERROR
     raise _foreign_response(node, call, result)
+
+
+def _is_problem_of_a_node(status: int, document: Any) -> bool:
+    if not isinstance(document, dict) or "code" not in document:
+        return False
+    # A proxy's 404 may have the code `not_found` too, which would pass for a missing record.
+    return status != HTTPStatus.NOT_FOUND or document.get("type") == f"/problems/{document['code']}"
 
 
 def _problem_error(

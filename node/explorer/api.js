@@ -38,7 +38,8 @@ async function fetchJson(path, options) {
     throw new ApiError({ code: "unreachable", status: 0, detail: "The node is not responding." });
   });
   const body = await response.json().catch(() => null);
-  const isFromNode = body !== null && (response.ok || body.code);
+  const isForeign404 = response.status === 404 && body?.type !== `/problems/${body?.code}`;
+  const isFromNode = body !== null && (response.ok || body.code) && !isForeign404;
   if (!isFromNode) {
     const detail = `The response (HTTP ${response.status}) is incomplete or not from the node.`;
     throw new ApiError({ code: "unreachable", status: 0, detail });

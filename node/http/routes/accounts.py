@@ -18,6 +18,7 @@ The loops call ``asyncio.sleep(0)`` to let other tasks run between reads of the 
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Iterator
 from itertools import chain, islice
 from typing import Final, Literal
@@ -44,7 +45,7 @@ from node.http.periods import (
     period_heights,
     pin_block,
 )
-from node.http.problems import InvalidCursor, InvalidParameter, NotFound
+from node.http.problems import InvalidCursor, InvalidParameter, NotFound, UnknownPath
 from node.http.routes.transactions import cursor_location
 from node.http.routing import (
     INVALID_CURSOR_DETAIL,
@@ -149,6 +150,10 @@ def require_asset(node: Node, asset_id: str) -> Asset:
     """Return an asset or a title, or raise NotFound."""
     record = node.state.asset(asset_id)
     if record is None:
+        # An id may contain slashes, so this route also matches the paths that a client appends to
+        # a wrong base URL such as http://node/v1/assets. No id has lower case after a slash.
+        if re.search(r"(^|/)v1/[a-z]", asset_id):
+            raise UnknownPath("the path has /v1 twice; check the node's base URL")
         raise NotFound(f"there is no asset or title with the id {asset_id}")
     return record
 

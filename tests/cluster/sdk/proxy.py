@@ -138,5 +138,7 @@ def lose_response(request: Incoming) -> None:
 
 
 def problem(status: int, code: str, **headers: str) -> Reply:
-    body = json.dumps({"code": code, "detail": "sent by the test"}).encode()
+    body = json.dumps(
+        {"type": f"/problems/{code}", "code": code, "detail": "sent by the test"}
+    ).encode()
     return Reply(status, body, {"Content-Type": "application/problem+json", **headers})

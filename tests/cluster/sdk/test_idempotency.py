@@ -16,7 +16,7 @@ from mbi.testing import Devnet
 from tests.cluster.clock import FAULT_INJECTION_PATH
 from tests.cluster.cluster import Cluster, paused
 from tests.cluster.sdk.conftest import MYR, Connect, new_key, register
-from tests.cluster.sdk.proxy import BATCH, Proxy, lose_response, problem
+from tests.cluster.sdk.proxy import BATCH, Proxy, Reply, lose_response, problem
 from tests.cluster.waiting import wait_until
 from tests.unit.mbi.commands import mbi as command
 from tests.unit.mbi.commands import mbi_error, mbi_json
@@ -300,11 +300,17 @@ def test_commands_refuse_an_empty_key_and_a_key_with_a_relative_time(payee: str)
 
 @pytest.mark.usefixtures("terminal")
 def test_an_unknown_path_is_not_a_missing_record(net: Devnet, proxy: Proxy, payee: str) -> None:
-    for suffix in ("/v1", "/explorer"):
+    for suffix in ("/v1", "/explorer", "/v1/assets"):
         url = net.urls[0] + suffix
         with mbi.Client(url) as client, pytest.raises(mbi.ApiProblem, match=f"{url}/v1/status"):
             client.balance(payee, MYR)
         assert f"{url}/dev/faucet" in mbi_error(f"account new mary --node {url}", 1)
+
+    gateway_error = Reply(404, b'{"code":"not_found"}', problem(404, "").headers)
+    proxy.always("/v1/assets/", lambda _: gateway_error)
+    with mbi.Client(proxy.url) as client, pytest.raises(mbi.Unreachable, match="/v1/assets/"):
+        client.balance(payee, MYR)
+    proxy.rule = lambda request: request.forward()
 
     proxy.always("/v1/idempotency-keys/", lambda _: problem(404, "unknown_path"))
     payment = f"--to {payee} --asset {MYR} --amount 5 --idempotency-key {new_key()}"

@@ -27,6 +27,7 @@ def http_response(status: int, content_type: str, body: bytes) -> bytes:
 def problem(status: int, code: str, detail: str = "rejected by the test") -> bytes:
     """Return an HTTP response that contains a problem document."""
     body = {"status": status, "code": code, "detail": detail, "request_id": "r-1"}
+    body["type"] = f"/problems/{code}"
     return http_response(status, "application/problem+json", json.dumps(body).encode())
 
 
