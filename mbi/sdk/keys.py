@@ -18,7 +18,7 @@ from node.errors import KeyFileError
 
 DEV_DIRECTORY_PREFIX: Final = "mbi-dev-"
 """The start of the name of the temporary directory in which ``mbi dev`` keeps a network."""
-_DEV_KEY_DIRECTORY: Final = re.compile(rf".*/{DEV_DIRECTORY_PREFIX}([a-z0-9_]{{8}}|XXXX)/accounts")
+_DEV_KEY_DIRECTORY: Final = re.compile(rf"(.*/)?{DEV_DIRECTORY_PREFIX}(\w{{8}}|XXXX)/accounts")
 """``tempfile`` appends eight random characters to the prefix. The README shows them as XXXX."""
 
 
