@@ -19,7 +19,8 @@ pytestmark = pytest.mark.skipif(shutil.which("make") is None, reason="needs make
 
 def make(folder: Path, venv: str | Path = ".venv") -> subprocess.CompletedProcess[str]:
     """Prepare the environment as ``make dev`` does, but download nothing."""
-    variables = [f"VENV={venv}", f"PYTHON={sys.executable}", "PIP=true"]
+    python = Path(sys.executable).resolve()  # The project's own path may have a space.
+    variables = [f"VENV={venv}", f"PYTHON={python}", "PIP=true"]
     return subprocess.run(
         ["make", *variables, f"{venv}/.node-done"],
         cwd=folder,
