@@ -1,4 +1,4 @@
-"""Make notices an environment that was moved or runs another folder's code."""
+"""Make prepares the environment, and deletes only one that it created. All tests use copies."""
 
 from __future__ import annotations
 
@@ -17,33 +17,39 @@ RULE_INPUTS = ("Makefile", "requirements.lock", "pyproject.toml", "setup.py")
 pytestmark = pytest.mark.skipif(shutil.which("make") is None, reason="needs make")
 
 
-def make(folder: Path, venv: str | Path = ".venv") -> subprocess.CompletedProcess[str]:
+def make(folder: Path, *arguments: str, **exported: str) -> subprocess.CompletedProcess[str]:
     """Prepare the environment as ``make dev`` does, but download nothing."""
     python = Path(sys.executable).resolve()  # The project's own path may have a space.
-    variables = [f"VENV={venv}", f"PYTHON={python}", "PIP=true"]
     return subprocess.run(
-        ["make", *variables, f"{venv}/.node-done"],
+        ["make", f"PYTHON={python}", "PIP=true", *arguments, ".venv/.node-done"],
         cwd=folder,
-        env={"PATH": os.environ["PATH"]},
+        env={"PATH": os.environ["PATH"], **exported},
         capture_output=True,
         text=True,
         check=False,
     )
 
 
-def install(venv: Path, code: Path, *, is_by_make: bool = True) -> None:
-    """Create an environment with the records that an editable installation of ``code`` leaves."""
-    options = ["--without-pip", "--clear"] if is_by_make else ["--without-pip"]
-    subprocess.run([sys.executable, "-m", "venv", *options, venv], check=True)
+def create_by_hand(venv: Path) -> None:
+    """Create an environment that looks like the result of ``python -m venv --clear``."""
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", "--clear", venv], check=True)
     configuration = venv / "pyvenv.cfg"
     configuration.write_text(configuration.read_text().replace("--without-pip ", ""))
+    (venv / "contents").touch()
+
+
+def record_installation(venv: Path, code: Path) -> None:
+    """Write the records that an editable installation of ``code`` leaves."""
     (packages,) = venv.glob("lib/*/site-packages")
     record = packages / "mbi_node-0.1.0.dist-info"
     record.mkdir()
     (record / "METADATA").write_text("Name: mbi-node\n")
     (record / "direct_url.json").write_text(json.dumps({"url": code.as_uri()}))
-    (venv / "contents").touch()
-    (venv / ".node-done").touch()
+
+
+def write_program(path: Path, script: str) -> None:
+    path.write_text(f"#!/bin/sh\n{script}\n")
+    path.chmod(0o755)
 
 
 @pytest.fixture
@@ -55,45 +61,131 @@ def project(tmp_path: Path) -> Path:
     return folder
 
 
-def copy_of(project: Path) -> Path:
-    return shutil.copytree(project, project.with_name("copy"), symlinks=True)
+@pytest.fixture
+def notes(tmp_path: Path) -> Path:
+    """A file of the user, in a folder outside the project."""
+    path = tmp_path / "work/notes.txt"
+    path.parent.mkdir()
+    path.touch()
+    return path
 
 
-def test_a_copy_gets_a_new_environment_and_the_original_keeps_its_own(project: Path) -> None:
-    install(project / ".venv", project)
-    copy = copy_of(project)
+@pytest.mark.parametrize("origin", ["complete", "interrupted", "earlier version"])
+def test_a_copy_gets_a_new_environment_and_the_original_keeps_its_own(
+    project: Path, origin: str
+) -> None:
+    if origin == "earlier version":
+        create_by_hand(project / ".venv")
+        (project / ".venv/.node-done").touch()
+    elif origin == "interrupted":
+        assert make(project, "INSTALL_LOCKED=false").returncode == 2
+    else:
+        make(project)
+    (project / ".venv/contents").touch()
+    copy = shutil.copytree(project, project.with_name("copy"), symlinks=True)
     assert "creating .venv" in make(copy).stdout
     assert not (copy / ".venv/contents").exists()
-    assert "setup:" not in make(copy).stdout + make(project).stdout
+    assert "setup:" not in make(copy).stdout
+    assert make(project).returncode == 0
     assert (project / ".venv/contents").exists()
 
 
 def test_an_environment_stays_if_its_old_path_is_a_link_to_it(project: Path) -> None:
-    install(project / ".venv", project)
+    make(project)
+    record_installation(project / ".venv", project)
     renamed = project.rename(project.with_name("renamed"))
     project.symlink_to(renamed)
     run = make(renamed)
     assert (run.returncode, "setup:" in run.stdout) == (0, False)
 
 
-@pytest.mark.parametrize("kind", ["external", "linked", "linked inside", "created by the user"])
-def test_other_environments_are_never_cleared(project: Path, kind: str) -> None:
-    locations = {"linked inside": project / "real", "created by the user": project / ".venv"}
-    location = locations.get(kind, project.with_name("shared"))
-    install(location, project, is_by_make=kind != "created by the user")
-    if kind.startswith("linked"):
-        (project / ".venv").symlink_to(os.path.relpath(location, project))
-    venv = location if kind == "external" else ".venv"
-    assert make(project, venv).returncode == 0
-    renamed = project.rename(project.with_name("renamed"))
-    run = make(renamed, venv)
+@pytest.mark.parametrize("fault", ["moved", "other code", "bin/python", "pyvenv.cfg"])
+def test_the_users_environment_is_used_and_never_cleared(project: Path, fault: str) -> None:
+    create_by_hand(project / ".venv")
+    assert make(project).returncode == 0
+    if fault == "moved":
+        project = project.rename(project.with_name("renamed"))
+    elif fault == "other code":
+        record_installation(project / ".venv", project.parent)
+    else:
+        (project / ".venv" / fault).unlink()
+    run = make(project)
     assert run.returncode == 2
-    assert str(project) in run.stderr
-    assert "add VENV=" in run.stderr
-    assert (renamed / venv / "contents").exists()
+    assert "rename it" in run.stderr
+    assert (project / ".venv/contents").exists()
 
 
-def test_a_path_with_a_space_is_not_taken_for_two_environments(tmp_path: Path) -> None:
-    command = ["make", "--dry-run", "clean", f"VENV={tmp_path}/original copy/.venv"]
-    run = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
-    assert "VENV must be one path without spaces" in run.stderr
+def test_pip_is_added_and_installs_into_the_environment(project: Path, notes: Path) -> None:
+    create_by_hand(project / ".venv")
+    (project / "pip.conf").write_text("[install]\nuser = true\n")
+    # Whatever make asks for, the real pip installs a package that needs no download.
+    pip = project / "pip"
+    write_program(pip, "exec .venv/bin/python -m pip install --no-index pip")
+    run = make(project, "PIP=./pip", PIP_CONFIG_FILE="pip.conf", PIP_TARGET=str(notes.parent))
+    assert run.returncode == 0, run.stderr
+    assert (project / ".venv/contents").exists()
+
+
+def test_an_exported_name_is_ignored(project: Path, notes: Path) -> None:
+    assert "creating .venv " in make(project, VENV=str(notes.parent)).stdout
+    assert notes.exists()
+
+
+@pytest.mark.parametrize(
+    "name",
+    ["", ".", "../work", ".venv/", ".venv-", ".venv-a/..", ".venv-*", ".venv-a b", ".venv-'a'"],
+)
+def test_another_name_stops_even_clean(project: Path, notes: Path, name: str) -> None:
+    run = make(project, f"VENV={name}", "clean")
+    assert run.returncode == 2
+    assert "use .venv-NAME" in run.stderr
+    assert notes.exists()
+
+
+def test_clean_deletes_only_the_named_environment(project: Path) -> None:
+    for name in (".venv", ".venv-3.13_a-B", "dist"):
+        (project / name).mkdir()
+    make(project, "VENV=.venv-3.13_a-B", "clean")
+    assert {path.name for path in project.iterdir() if path.is_dir()} == {".venv", "dist"}
+
+
+def test_nothing_is_deleted_through_a_link(project: Path, notes: Path) -> None:
+    (project / ".venv").symlink_to(notes.parent)
+    assert "is a symbolic link" in make(project, "clean").stderr
+    (project / ".venv").unlink()
+    make(project)
+    (project / ".venv/work").symlink_to(notes.parent)
+    (project / ".venv/bin/python").unlink()
+    assert "creating .venv" in make(project).stdout
+    assert notes.exists()
+
+
+@pytest.mark.parametrize("interpreter", ["/bin/false", "no-such-python"])
+def test_setup_rejects_an_interpreter_that_does_not_work(project: Path, interpreter: str) -> None:
+    """Version managers leave shims on PATH that fail when they are run."""
+    run = make(project, f"PYTHON={interpreter}")
+    assert run.returncode == 2
+    assert f"none of [{interpreter}] is a working Python" in run.stderr
+    assert not (project / ".venv").exists()
+
+
+@pytest.mark.parametrize(
+    ("platform", "advice"),
+    [("Darwin arm64", "brew install python@3.13"), ("Darwin x86_64", "use Docker Compose")],
+)
+def test_setup_says_first_what_to_install(
+    project: Path, platform: str, advice: str, tmp_path: Path
+) -> None:
+    write_program(tmp_path / "uname", f"echo {platform}")
+    run = make(project, "PYTHON=no-such-python", PATH=f"{tmp_path}:/usr/bin:/bin")
+    assert advice in run.stderr.splitlines()[0]
+
+
+def test_setup_prefers_an_optimized_interpreter(project: Path, tmp_path: Path) -> None:
+    """The first interpreter on PATH is often an unoptimized build from a version manager."""
+    for name, is_optimized in (("python3.12", False), ("python3.11", True)):
+        answer = 0 if is_optimized else '"$(echo "$2" | grep -c enable-optimizations)"'
+        script = f"case $1 in -c) exit {answer};; --version) echo 3;; *) exit 9; esac"
+        write_program(tmp_path / name, script)
+    run = make(project, "PYTHON=", PATH=f"{tmp_path}:/usr/bin:/bin")
+    assert f"with 3 ({tmp_path}/python3.11, an optimized build)" in run.stdout

@@ -52,20 +52,16 @@ def test_pip_forbids_rustup_to_download_a_toolchain(tmp_path: Path) -> None:
         ("true", "did not build"),
     ],
 )
-def test_make_continues_without_the_extension_and_removes_a_copied_one(
-    cargo: str, message: str, tmp_path: Path
-) -> None:
+def test_make_continues_without_the_extension(cargo: str, message: str, tmp_path: Path) -> None:
     _write_cargo(tmp_path, cargo)
-    copied = tmp_path / "lib/python3.12/site-packages/mbi_signatures.abi3.so"
-    copied.parent.mkdir(parents=True)
-    copied.touch()
-    installed_node = f"--assume-old={tmp_path}/.node-done"
-    command = ["make", f"VENV={tmp_path}", installed_node, f"{tmp_path}/.native-done"]
+    for name in ("Makefile", "requirements-dev.lock"):
+        shutil.copy(ROOT / name, tmp_path)
+    (tmp_path / ".venv").mkdir()
+    command = ["make", "--assume-old=.venv/.node-done", ".venv/.native-done"]
     environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
     run = subprocess.run(
-        command, cwd=ROOT, env=environment, capture_output=True, text=True, check=True
+        command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=True
     )
     assert message in run.stdout
-    assert not copied.exists()
-    waits_for_rust = not (tmp_path / ".native-done").exists()
+    waits_for_rust = not (tmp_path / ".venv/.native-done").exists()
     assert waits_for_rust == (message == "Rust is not installed")

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import re
-import shutil
-import subprocess
 import tomllib
 from hashlib import sha256
 from pathlib import Path
@@ -125,46 +123,3 @@ def test_image_and_compose_file_carry_the_version_of_the_package() -> None:
 
 def test_image_has_a_home_directory_for_every_possible_node() -> None:
     assert f"$(seq 1 {NODES_PER_GROUP_MAX})" in (ROOT / "Dockerfile").read_text()
-
-
-@pytest.mark.skipif(shutil.which("make") is None, reason="needs make")
-@pytest.mark.parametrize("interpreter", ["/bin/false", "no-such-python"])
-def test_setup_rejects_an_interpreter_that_does_not_work(interpreter: str, tmp_path: Path) -> None:
-    """Version managers leave shims on PATH that fail when they are run."""
-    command = ["make", "setup", f"PYTHON={interpreter}", f"VENV={tmp_path / 'venv'}"]
-    run = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
-    assert run.returncode == 2
-    assert f"none of [{interpreter}] is a working Python" in run.stderr
-    assert not (tmp_path / "venv").exists()
-
-
-@pytest.mark.skipif(shutil.which("make") is None, reason="needs make")
-@pytest.mark.parametrize(
-    ("platform", "advice"),
-    [("Darwin arm64", "brew install python@3.13"), ("Darwin x86_64", "use Docker Compose")],
-)
-def test_setup_says_first_what_to_install(platform: str, advice: str, tmp_path: Path) -> None:
-    (tmp_path / "uname").write_text(f"#!/bin/sh\necho {platform}\n")
-    (tmp_path / "uname").chmod(0o755)
-    command = ["make", "setup", "PYTHON=no-such-python", f"VENV={tmp_path / 'venv'}"]
-    environment = {"PATH": f"{tmp_path}:/usr/bin:/bin"}
-    run = subprocess.run(
-        command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False
-    )
-    assert advice in run.stderr.splitlines()[0]
-
-
-@pytest.mark.skipif(shutil.which("make") is None, reason="needs make")
-def test_setup_prefers_an_optimized_interpreter(tmp_path: Path) -> None:
-    """The first interpreter on PATH is often an unoptimized build from a version manager."""
-    for name, is_optimized in (("python3.12", False), ("python3.11", True)):
-        answer = 0 if is_optimized else '"$(echo "$2" | grep -c enable-optimizations)"'
-        script = f"#!/bin/sh\ncase $1 in -c) exit {answer};; --version) echo 3;; *) exit 9; esac\n"
-        (tmp_path / name).write_text(script)
-        (tmp_path / name).chmod(0o755)
-    command = ["make", "setup", f"VENV={tmp_path / 'venv'}"]
-    environment = {"PATH": f"{tmp_path}:/usr/bin:/bin"}
-    run = subprocess.run(
-        command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False
-    )
-    assert f"with 3 ({tmp_path}/python3.11, an optimized build)" in run.stdout

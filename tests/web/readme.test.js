@@ -26,7 +26,6 @@ const [second] = blocksOf(sectionOf(guide, "A network that keeps its data"));
 const env = {
   ...process.env,
   MAKEFLAGS: "",
-  VENV: ".venv",
   ARGS: `--port ${port}`,
   MBI_NODE: shiftPorts("http://127.0.0.1:26101"),
 };
