@@ -103,18 +103,32 @@ def read_pending_change(file: Path, network_id: Digest, number: int) -> ChangeFi
         number: The sequence number of the network's next change.
 
     Returns:
-        The content, or None if the file is missing or is for another chain or sequence number.
+        The content, or None if the file is missing or the chain has passed its number.
 
     Raises:
-        UsageError: The file is malformed or has an invalid signature.
+        UsageError: The file is malformed, has an invalid signature, is for another chain, or has a
+            later number. The caller must not replace it.
     """
     if not file.exists():
         return None
     content = read_change_file(file)
+    advice = (
+        "check --node, or choose another file name, or delete the file if its network is gone or "
+        "was reset"
+    )
+    if content.chain_id != network_id:
+        raise UsageError(
+            f"{file} is for the chain {content.chain_id.hex()}, but the node belongs to the chain "
+            f"{network_id.hex()}; {advice}"
+        )
+    if content.number > number:
+        raise UsageError(
+            f"{file} is change {content.number}, but the node expects change {number}, so it may "
+            f"be behind; {advice}"
+        )
     # The caller copies the returned values into a new proposal. A file with an earlier sequence
     # number is outdated, and copying its values would undo the changes that were applied since.
-    is_pending = content.chain_id == network_id and content.number == number
-    return content if is_pending else None
+    return content if content.number == number else None
 
 
 def validate_change(content: ChangeFile) -> None:
