@@ -11,7 +11,7 @@ document, so the explorer's /verify page checks the same file.
 `statusResult.results`: the credential is revoked if the field `status` of any result is true.
 
 The standards are Verifiable Credentials 2.0, did:web, the cryptosuite eddsa-jcs-2022 and Bitstring
-Status List 1.0. Each run creates a new university with new keys, and replaces the files.
+Status List 1.0. Each run creates a new university with new keys, and needs a new DIRECTORY.
 """
 
 import gzip
@@ -281,6 +281,8 @@ def main(client: mbi.Client, regulator: mbi.Account, directory: Path, domain: st
 if __name__ == "__main__":
     if len(sys.argv) not in (2, 3):
         sys.exit(__doc__)
+    if any(Path(sys.argv[1]).glob("*")):
+        sys.exit(f"{sys.argv[1]} is not empty; name a new directory, so that no file is replaced")
     site_domain = sys.argv[2] if len(sys.argv) == 3 else "university.example"
     with mbi.Client(os.environ.get("MBI_NODE", "http://127.0.0.1:26101")) as connection:
         regulator_key = mbi.Key.load(Path(os.environ["MBI_KEYS"], "gov-1-admin.pem"))

@@ -4,22 +4,25 @@
 // 12.50 issuer/MYR with an idempotency key. It needs no file and no setting from the machine of the node.
 
 const curl = (url, recipient) => `\
-openssl genpkey -algorithm ed25519 -out key.pem
-public_key=$(openssl pkey -in key.pem -pubout -outform DER | tail -c 32 | xxd -p -c 64)
+mbi_demo=$(mktemp -d)
+openssl genpkey -algorithm ed25519 -out "$mbi_demo/key.pem"
+public_key=$(openssl pkey -in "$mbi_demo/key.pem" -pubout -outform DER |
+  tail -c 32 | xxd -p -c 64)
 curl -s ${url}/dev/faucet \\
   --json '{"public_key": "'$public_key'", "amount": "10000"}' | jq .address
 
-curl -s ${url}/v1/transactions/prepare -o prepared.json --json '{
+curl -s ${url}/v1/transactions/prepare -o "$mbi_demo/prepared.json" --json '{
   "public_key": "'$public_key'",
   "idempotency_key": "invoice-17",
   "operations": [{"type": "transfer", "asset": "issuer/MYR", "amount": "1250",
                   "to": "${recipient}"}]
 }'
 
-jq -r .message prepared.json | xxd -r -p > message.bin
-signature=$(openssl pkeyutl -sign -rawin -inkey key.pem -in message.bin | xxd -p -c 64)
+jq -r .message "$mbi_demo/prepared.json" | xxd -r -p > "$mbi_demo/message.bin"
+signature=$(openssl pkeyutl -sign -rawin -inkey "$mbi_demo/key.pem" \\
+  -in "$mbi_demo/message.bin" | xxd -p -c 64)
 curl -s '${url}/v1/transactions?wait=finalized' \\
-  --json '{"tx": "'$(jq -r .prefix prepared.json)$signature'"}' | jq`;
+  --json '{"tx": "'$(jq -r .prefix "$mbi_demo/prepared.json")$signature'"}' | jq`;
 
 const python = (url, recipient) => `\
 import mbi

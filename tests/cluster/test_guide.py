@@ -11,9 +11,11 @@ the same order, ignoring whitespace.
 from __future__ import annotations
 
 import json
+import os
 import re
 import shutil
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
@@ -55,6 +57,7 @@ def guide_network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]
 @pytest.fixture(autouse=True)
 def terminal(guide_network: Cluster, user: None, monkeypatch: pytest.MonkeyPatch) -> None:
     """Set the environment variables that the guide asks its reader to set."""
+    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     monkeypatch.setenv("MBI_KEYS", str(guide_network.network.accounts_directory))
     monkeypatch.setenv("MBI_NODE", guide_network.nodes[0].entry.http)
 
@@ -80,7 +83,7 @@ def test_commands_on_the_page_work_as_shown(page: Path) -> None:
             if shutil.which("sha256sum") is None:
                 command = command.replace("sha256sum", "shasum -a 256")  # As the tutorial advises.
             if command.startswith("mbi "):
-                code, out, err = mbi(command.removeprefix("mbi "), None)
+                code, out, err = mbi(os.path.expandvars(command).removeprefix("mbi "), None)
             else:
                 done = subprocess.run(command, shell=True, capture_output=True, text=True)
                 code, out, err = done.returncode, done.stdout, done.stderr

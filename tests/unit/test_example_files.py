@@ -25,6 +25,7 @@ EXAMPLES: Final = Path(__file__).parents[2] / "examples"
         ("payroll.py run empty.csv missing.pem URL", "nothing was sent.*missing.pem"),
         ("payroll.py run quote.csv key.pem URL", "nothing was sent.*not a CSV file"),
         ("payroll.py run utf-16.csv key.pem URL", "nothing was sent.*not a CSV file in UTF-8"),
+        ("credentials.py .", "is not empty"),
         ("watcher.py", "Usage: watcher.py"),
     ],
 )
@@ -46,4 +47,4 @@ def test_unusable_file_ends_an_example_with_a_message(
     arguments = command.split()
     monkeypatch.setattr("sys.argv", arguments)
     with pytest.raises(SystemExit, match=message):
-        runpy.run_path(str(EXAMPLES / arguments[0]))
+        runpy.run_path(str(EXAMPLES / arguments[0]), run_name="__main__")

@@ -1,7 +1,7 @@
 // Tests the /developers page: its programs are run exactly as the page shows them.
 import assert from "node:assert/strict";
 import { execSync } from "node:child_process";
-import { mkdtempSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readdirSync, writeFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { after, test } from "node:test";
 import { Client, newKey } from "../../clients/js/mbi.js";
@@ -43,6 +43,15 @@ for (const [language, { file, command }] of Object.entries(PROGRAMS)) {
     );
   });
 }
+
+test("the curl example can be pasted twice, and writes nothing to the user's folder", async () => {
+  await page.getByRole("button", { name: "curl", exact: true }).click();
+  const program = await page.getByRole("region", { name: "First payment in curl" }).textContent();
+  const cwd = mkdtempSync(join(dirname(process.env.NETWORK), "snippet-"));
+  const output = execSync(`${program}\n${program}`, { cwd, encoding: "utf8" });
+  assert.equal(output.match(/"status": "finalized"/g).length, 2);
+  assert.deepEqual(readdirSync(cwd), []);
+});
 
 test("every route is listed under its resource, with an example or as a binary file", async () => {
   const { paths } = await client.request("/openapi.json");

@@ -138,9 +138,9 @@ def tx() -> None:
 
     \b
     Collect signatures on different machines:
-      mbi tx build transfer --to mbi1... --asset issuer/MYR --amount 100 > draft.json
-      mbi tx sign draft.json --from alice --cosigner BOBS_PUBLIC_KEY --at 2h > partial.json
-      mbi tx sign partial.json --from bob > signed.json
+      mbi tx build transfer --to mbi1... --asset issuer/MYR --amount 100 --out draft.json
+      mbi tx sign draft.json --from alice --cosigner BOBS_PUBLIC_KEY --at 2h --out partial.json
+      mbi tx sign partial.json --from bob --out signed.json
       mbi tx submit signed.json --wait
 
     Amounts are decimal numbers, such as 100.50. A FILE argument of "-" means stdin. Submitting the
