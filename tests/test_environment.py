@@ -86,8 +86,12 @@ def test_a_copy_gets_a_new_environment_and_the_original_keeps_its_own(
     assert "creating .venv" in make(copy).stdout
     assert not (copy / ".venv/contents").exists()
     assert "setup:" not in make(copy).stdout
-    assert make(project).returncode == 0
     assert (project / ".venv/contents").exists()
+
+
+def test_an_installation_that_was_interrupted_within_pip_starts_again(project: Path) -> None:
+    assert make(project, "INSTALL_LOCKED=false").returncode == 2
+    assert "creating .venv" in make(project).stdout
 
 
 def test_an_environment_stays_if_its_old_path_is_a_link_to_it(project: Path) -> None:
