@@ -120,6 +120,9 @@ class Timeouts:
         self._timing = timing
         self._slow_threshold_ms_min = timing.min_block_interval_ms + timing.relay_ms
         """A turn of this length is never slow, however fast the other leaders are."""
+        self._extra_ms = max(0, timing.min_block_interval_ms - Timing().min_block_interval_ms)
+        """How much longer than by default a leader waits before it proposes. This wait does not
+        depend on the network's speed, so the backoff neither scales nor measures it."""
         self._backoff = Backoff()
         self._turns: dict[View, _Turn] = {}
         """The views of the last ``ROTATIONS_KEPT`` rotations whose outcome this node knows."""
@@ -129,12 +132,12 @@ class Timeouts:
     @property
     def lead_ms(self) -> int:
         """The normal timeout for a proposal."""
-        return self._backoff.scaled(self._timing.lead_ms)
+        return self._backoff.scaled(self._timing.lead_ms) + self._extra_ms
 
     @property
     def view_ms(self) -> int:
         """The normal timeout for a whole view."""
-        return self._backoff.scaled(self._timing.view_ms)
+        return self._backoff.scaled(self._timing.view_ms) + self._extra_ms
 
     def record_success(self, current: CurrentView, duration_ms: int) -> None:
         """Record that a block was certified ``duration_ms`` after its leader's turn began."""
@@ -144,7 +147,8 @@ class Timeouts:
         self._add_score(current.leader, BAD_TURN_SCORE if is_slow else -1)
         self._turns[current.view] = _Turn(current.leader, duration_ms)
         # The timeouts shrink only after a turn that took less than half of the proposal timeout.
-        may_decay = self._backoff.factor > BACKOFF_MIN and 2 * duration_ms < self.lead_ms
+        is_fast = 2 * (duration_ms - self._extra_ms) < self.lead_ms - self._extra_ms
+        may_decay = self._backoff.factor > BACKOFF_MIN and is_fast
         if may_decay and not self._is_network_failing(current, also_failed=0):
             self._backoff.decay()
 

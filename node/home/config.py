@@ -162,7 +162,7 @@ class ConsensusConfig(Section, frozen=True):
 
     min_block_interval_ms: Annotated[int, Meta(ge=0, le=10_000)] = 50
     """Shortest time that this node waits after the previous proposal before it proposes a block.
-    It does not wait if it has enough transactions to fill the block."""
+    The timeouts for other leaders allow for the same wait."""
     idle_beat_ms: Annotated[int, Meta(ge=1_000, le=86_400_000)] = 30_000
     """Interval between the empty blocks (beacons) that show that an idle network is alive."""
 

@@ -28,9 +28,9 @@ FAILS = None
 class Rotations:
     """Feeds whole rotations to one node's timeouts. Validator i leads the i-th view of each."""
 
-    def __init__(self, government: int = 2, commercial: int = 2) -> None:
+    def __init__(self, government: int = 2, commercial: int = 2, timing: Timing = TIMING) -> None:
         self.validators = Net(government, commercial).validators
-        self.timeouts = Timeouts(self.validators, TIMING)
+        self.timeouts = Timeouts(self.validators, timing)
         self.view = self.validators.size
         self.decided_view = self.view - 1
         self.is_finalizing = True
@@ -123,6 +123,19 @@ def test_timeouts_shrink_gradually_and_only_after_fast_views() -> None:
     assert 8_000 < rotations.timeouts.view_ms < 16_000
     rotations.run({}, count=5)
     assert rotations.timeouts.view_ms == TIMING.view_ms
+
+
+@pytest.mark.parametrize(("interval_ms", "extra_ms"), [(0, 0), (50, 0), (10_000, 9_950)])
+def test_a_long_block_interval_is_added_to_the_timeouts_and_does_not_affect_the_backoff(
+    interval_ms: int, extra_ms: int
+) -> None:
+    rotations = Rotations(timing=Timing(min_block_interval_ms=interval_ms))
+    timeouts = rotations.timeouts
+    rotations.run(EVERYONE_FAILS, count=10)
+    rotations.run(dict.fromkeys(range(4), 3_200 + extra_ms), count=3)
+    assert (timeouts.lead_ms, timeouts.view_ms) == (6_400 + extra_ms, 16_000 + extra_ms)
+    rotations.run(dict.fromkeys(range(4), GOOD_MS + extra_ms), count=6)
+    assert (timeouts.lead_ms, timeouts.view_ms) == (800 + extra_ms, 2_000 + extra_ms)
 
 
 # --- Suspects (TI2, TI3) --------------------------------------------------------------------------
