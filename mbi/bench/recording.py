@@ -107,8 +107,7 @@ class Recording:
     @property
     def stalls(self) -> list[BlockWait]:
         """The waits for a block that took several seconds, and much longer than other blocks."""
-        seen = sorted(self.height_seen_s.items())[1:]  # The first height began before the stage.
-        intervals_s = {height: end_s - start_s for (height, start_s), (_, end_s) in pairwise(seen)}
+        intervals_s = self._block_intervals_s()
         stalls = []
         for height, wait in self.block_waits.items():
             if wait.length_s < STALL_S_MIN:
@@ -118,6 +117,21 @@ class Recording:
             if not others_s or wait.length_s >= STALL_FACTOR * median_low(others_s):
                 stalls.append(wait)
         return stalls
+
+    def _block_intervals_s(self) -> dict[int, float]:
+        """Return the time per block from each polled height to the next one."""
+        seen = sorted(self.height_seen_s.items())[1:]  # The first height began before the stage.
+        intervals_s = {}
+        for (height, start_s), (next_height, end_s) in pairwise(seen):
+            length_s = end_s - start_s
+            block_count = next_height - height
+            wait = self.block_waits.get(height)
+            if block_count > 1 and wait is not None and wait.length_s >= STALL_S_MIN:
+                # The first block may have stalled, so only the others show the usual time.
+                length_s -= wait.length_s
+                block_count -= 1
+            intervals_s[height] = length_s / block_count
+        return intervals_s
 
     @property
     def is_reader_behind(self) -> bool:
