@@ -32,13 +32,16 @@ export function Search({ navigate }) {
   const input = useRef();
   const hasResults = Boolean(results?.length);
 
-  async function onInput(event) {
+  /** Show and return the results for the field's text, unless the user has moved on meanwhile. */
+  async function search() {
     latestRequest.current += 1;
     const thisRequest = latestRequest.current;
-    const latest = await fetchResults(event.target.value.trim(), status);
-    if (thisRequest !== latestRequest.current) return; // The user has typed more in the meantime.
-    setResponse(latest);
+    const query = input.current.value.trim();
+    const latest = await fetchResults(query, status);
+    if (thisRequest !== latestRequest.current) return [];
+    setResponse(latest && { ...latest, query });
     setSelected(0);
+    return latest?.items ?? [];
   }
 
   function onKeyDown(event) {
@@ -50,9 +53,17 @@ export function Search({ navigate }) {
     if (event.key === "Escape") close();
   }
 
-  function onSubmit(event) {
+  async function onSubmit(event) {
     event.preventDefault();
-    if (hasResults) open(results[selected]);
+    // On a slow link, the list may still show the results for an earlier text.
+    const isCurrent = hasResults && response.query === input.current.value.trim();
+    const result = isCurrent ? results[selected] : (await search())[0];
+    if (result) open(result);
+  }
+
+  function onBlur() {
+    latestRequest.current += 1; // A late response must not open a page after the user has left.
+    setTimeout(() => setResponse(null), CLOSE_DELAY_MS);
   }
 
   function close() {
@@ -90,9 +101,9 @@ export function Search({ navigate }) {
       aria-controls="search-results"
       aria-expanded=${String(hasResults)}
       aria-activedescendant=${hasResults ? `search-result-${selected}` : null}
-      onInput=${onInput}
+      onInput=${search}
       onKeyDown=${onKeyDown}
-      onBlur=${() => setTimeout(() => setResponse(null), CLOSE_DELAY_MS)}
+      onBlur=${onBlur}
     />
     <kbd aria-hidden="true">/</kbd>
     <div class="search-results" hidden=${!response}>

@@ -263,6 +263,21 @@ test("an expired transaction has a page, although its contents are null", async 
   await page.close();
 });
 
+test("Enter opens a result for the typed text, and not for an earlier one", async () => {
+  const page = await openPage(nodeUrl);
+  const field = page.getByRole("combobox");
+  await field.fill("1");
+  await page.getByRole("option", { name: "Block 1" }).waitFor();
+  let release;
+  const released = new Promise((resolve) => (release = resolve));
+  await page.route("**/v1/search?*", (route) => released.then(() => route.continue()));
+  await field.fill("2");
+  await field.press("Enter");
+  release();
+  await page.waitForURL("**/block/2");
+  await page.close();
+});
+
 test("a search says when it shows only some results, or has failed", async () => {
   const page = await openPage(nodeUrl);
   await page.getByRole("combobox").fill("zz-1");

@@ -68,15 +68,17 @@ async def search(node: Node, q: str) -> SearchResults:
         q: A block height or hash, or the start of a name, an address or an id.
     """
     query = q.strip()
+    # Other tools print hashes in capitals or with a prefix.
+    hex_query = query.lower().removeprefix("0x")
     first_titles = await _collect(islice(_keys(node, Asset.prefix), SCAN_ASSETS_MAX))
     matches = chain(
-        _pending_transactions(node, query),
-        _blocks(node, query),
+        _pending_transactions(node, hex_query),
+        _blocks(node, query, _parse_hash(hex_query)),
         await _organisations(node, query),
         _named_accounts(node, query),
         await _assets(node, query, first_titles),
-        _accounts_by_address(node, query),
-        _final_transactions(node, query),
+        _accounts_by_address(node, query.lower()),
+        _final_transactions(node, hex_query),
     )
     unique = {(match.name, match.page): match for match in matches}
     has_more = len(unique) > RESULTS_MAX or len(first_titles) == SCAN_ASSETS_MAX
@@ -132,8 +134,7 @@ def _final_transactions(node: Node, query: str) -> Iterator[SearchResult]:
         yield _transaction_result(key.removeprefix(TRANSACTION_PREFIX).hex())
 
 
-def _blocks(node: Node, query: str) -> Iterator[SearchResult]:
-    block_hash = _parse_hash(query)
+def _blocks(node: Node, query: str, block_hash: Digest | None) -> Iterator[SearchResult]:
     digits = query.replace(",", "")
     height: int | None = None
     if block_hash is not None:

@@ -27,6 +27,17 @@ async def test_hash_of_a_proposal_that_lost_does_not_find_the_winning_block() ->
     assert [item.page for item in (await search(node, winner_hash.hex())).items] == ["/block/1"]
 
 
+async def test_ids_are_found_in_capitals_and_with_a_prefix() -> None:
+    chain = Chain(make_network())
+    header = chain.block(chain.anchor())
+    node = make_observer(chain)
+    for digest in (chain.ids[-1], block_hash(chain.chain_id, header)):
+        (result,) = (await search(node, digest.hex())).items
+        for query in (digest.hex().upper(), f"0x{digest.hex()}", f"0x{digest.hex()}".upper()):
+            assert (await search(node, query)).items == [result]
+    assert (await search(node, "0x1")).items == []
+
+
 async def test_other_tasks_run_after_each_scanned_organisation_and_asset() -> None:
     node = make_observer(Chain(make_economy()))
     scanned = [*node.state.keys(Organisation.prefix), *node.state.keys(Asset.prefix)]
