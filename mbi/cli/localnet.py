@@ -256,6 +256,7 @@ def compose(
 @_network_option
 def start(session: Session, network: LocalNetwork) -> None:
     """Start or resume all nodes and wait until they are ready."""
+    _warn_of_edited_genesis(session.output, network)
     with _locked(network) as network:
         _start_nodes(session, network.nodes)
     _wait_ready(session, network.nodes)
@@ -317,6 +318,7 @@ def reset(session: Session, network: LocalNetwork, yes: bool) -> None:
 
     The genesis file, keys and configuration are kept.
     """
+    _warn_of_edited_genesis(session.output, network)
     confirm(f"Delete all blocks of {network.directory}?", yes=yes)
     with _locked(network) as network:
         _stop_nodes(session, network.nodes)
@@ -524,6 +526,16 @@ def _warn_of_ignored_variables(output: Output) -> None:
         output.warn(
             f"ignoring {', '.join(names)}, because the nodes of a local network take their "
             "settings only from their config.toml; see docs/local-network.md"
+        )
+
+
+def _warn_of_edited_genesis(output: Output, network: LocalNetwork) -> None:
+    file = network.directory / "genesis.json"
+    copy = network.nodes[0].home_path / "genesis.json"
+    if file.exists() and copy.exists() and file.read_bytes() != copy.read_bytes():
+        output.warn(
+            f"{file} differs from {copy} and has no effect, because the nodes use their own "
+            "copies; to found a network with your own genesis, see docs/operating.md"
         )
 
 
