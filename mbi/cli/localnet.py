@@ -240,15 +240,17 @@ def compose(
         directory / TARGETS_FILE: prometheus_targets(nodes).encode(),
     }
     changed = [path for path in contents if path.exists() and path.read_bytes() != contents[path]]
+    cd_prefix = "" if directory == Path() else f"cd {shlex.quote(str(directory))} && "
     if changed:
-        session.output.note("if the old network exists, first remove it: docker compose down -v")
+        session.output.note(
+            f"if the old network exists, first remove it: ({cd_prefix}docker compose down -v)"
+        )
         confirm(f"Replace {' and '.join(map(str, changed))}?", yes=yes)
     (directory / TARGETS_FILE).parent.mkdir(parents=True, exist_ok=True)
     for path, content in contents.items():
         replace_file(path, content)
     files = [str(path) for path in contents]
     session.output.result({"files": files}, f"wrote {' and '.join(files)}")
-    cd_prefix = "" if directory == Path() else f"cd {shlex.quote(str(directory))} && "
     session.output.note(f"start the network with: {cd_prefix}docker compose up -d --build")
 
 
@@ -505,7 +507,9 @@ def node_add(session: Session, name: str, network: LocalNetwork) -> None:
     _wait_ready(session, [node])
     message = f"node {name} is running as an observer at {node.http}"
     session.output.result(processes.node_status(node), message)
-    propose = command_line("network", "propose", "change.json", "--join", node.home)
+    propose = command_line(
+        "network", "propose", "change.json", "--join", node.home, "--node", node.http
+    )
     session.output.note(f"to propose it as a validator, run: {propose} --organisation ID")
 
 

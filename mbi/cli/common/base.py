@@ -22,7 +22,7 @@ from msgspec import Meta, Struct
 
 from ledger.errors import quote_input
 from mbi.cli.common.output import Output
-from mbi.errors import UsageError
+from mbi.errors import UsageError, command_line
 from node.home.settings import parse_settings, read_toml
 
 if TYPE_CHECKING:
@@ -114,6 +114,19 @@ class Session:
         timeout from the environment or the configuration file applies only to single requests.
         """
         return self.settings.timeout if "timeout" in self.flags else default_s
+
+    def command_line(self, *arguments: object, needs_keys: bool = False) -> str:
+        """Return a command to suggest, with this command's ``--node`` and ``--key-dir`` if given.
+
+        Without them, it would address the default network. Only a command that ``needs_keys``
+        gets ``--key-dir``.
+        """
+        options = []
+        if "node" in self.flags:
+            options += ["--node", self.flags["node"]]
+        if needs_keys and "keys" in self.flags:
+            options += ["--key-dir", self.flags["keys"]]
+        return command_line(*arguments, *options)
 
     def client(self) -> Client:
         """Return an HTTP client for the selected node."""

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from ledger.errors import LedgerError
+from ledger.genesis import chain_id
 from ledger.instruments.governance import Change, SetOrganisation, SetParameters, SetValidators
 from ledger.json_codec import from_json, to_json
 from ledger.records import AssetClass, Parameters
@@ -25,7 +26,7 @@ from mbi.cli.operator.homes import load_config_and_keys
 from mbi.errors import UsageError
 from mbi.results import Json
 from mbi.sdk.client import Client
-from node.home.directory import read_node_key
+from node.home.directory import read_genesis, read_node_key
 from node.home.members import read_members
 
 
@@ -130,6 +131,11 @@ def _joining_validator(
     A node that is already a validator keeps its name and, by default, its organisation.
     """
     config, keys = load_config_and_keys(home)
+    if chain_id(read_genesis(home)).hex() != client.get("/v1/status")["chain_id"]:
+        raise UsageError(
+            f"{home} belongs to another chain than the node at {client.url}; name a node of its "
+            "network with --node"
+        )
     joining_node_key = PublicKey(read_node_key(home).node_id)
     name = config.name
     for validator in validators:

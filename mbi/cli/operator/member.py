@@ -296,8 +296,9 @@ def remove(session: Session, file: Path, name: str) -> None:
     _print_member(session, file, member_data)
     session.output.note(f"every operator must now run: {_peers_command(file)}")
     if member_data.validators != before.validators:
+        propose = _propose_command(file, node_url="URL")
         session.output.note(
-            f"the node remains a validator until this change is approved: {_propose_command(file)}"
+            f"the node remains a validator until this change is approved: {propose}"
         )
 
 
@@ -353,7 +354,9 @@ def rotate(session: Session, file: Path, home: Path, finish: bool) -> None:
     member_data = replace(before, validators=validators)
     replace_file(file, member_data.encode())
     _print_member(session, file, member_data)
-    session.output.note(f"back up {next_path}, and then run: {_propose_command(file)}")
+    use_own_node(session, config)
+    propose = _propose_command(file, session.flags["node"])
+    session.output.note(f"back up {next_path}, and then run: {propose}")
 
 
 @member.command()
@@ -590,5 +593,5 @@ def _peers_command(file: Path) -> str:
     return command_line("node", "peers", "--home", "HOME", file.name)
 
 
-def _propose_command(file: Path) -> str:
-    return command_line("network", "propose", "change.json", "--member", file)
+def _propose_command(file: Path, node_url: str) -> str:
+    return command_line("network", "propose", "change.json", "--member", file, "--node", node_url)

@@ -91,7 +91,6 @@ from mbi.cli.tx.sending import (
     signers_option,
     simulate_signed,
     submit_signed,
-    wait_command,
     wait_for_outcome,
 )
 from mbi.errors import ExitCode, OutcomeUnknown, UsageError
@@ -602,7 +601,7 @@ def wait_final(session: Session, transaction_id: str) -> None:
     session.transaction_id = transaction_id
     session.interruption_advice = (
         f"transaction {transaction_id} may have succeeded, or may still succeed; find out with: "
-        + wait_command(session, transaction_id)
+        + session.command_line("tx", "wait", transaction_id)
     )
     try:
         outcome = wait_for_outcome(session, transaction_id)

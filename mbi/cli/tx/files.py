@@ -24,7 +24,7 @@ from ledger.transaction import OPERATIONS_MAX
 from ledger.values import Address, Wire, validate_idempotency_key
 from mbi.cli.common.base import Session
 from mbi.cli.common.output import json_text, print_line
-from mbi.errors import OperationFailed, UsageError, command_line
+from mbi.errors import OperationFailed, UsageError
 from mbi.results import Json
 from mbi.sdk.settlements import Terms
 from node.home.files import create_file
@@ -78,7 +78,9 @@ def load_signed_file(session: Session, file: BinaryIO) -> bytes:
     """Return the bytes of a file's signed transaction. Raise :class:`UsageError` for a draft."""
     content = load_file(session, file)
     if isinstance(content, UnsignedTransaction):
-        sign_command = command_line("tx", "sign", file.name, "--from", "KEY")
+        sign_command = session.command_line(
+            "tx", "sign", file.name, "--from", "KEY", needs_keys=True
+        )
         raise UsageError(f"{file.name} is an unsigned draft; sign it first with: {sign_command}")
     return content
 

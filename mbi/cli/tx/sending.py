@@ -58,7 +58,6 @@ from mbi.errors import (
     OutcomeUnknown,
     Unreachable,
     UsageError,
-    command_line,
 )
 from mbi.results import Json
 from mbi.sdk.queries import FINAL_STATUSES, may_be_pruned
@@ -407,7 +406,7 @@ def submit_signed(
     advice = (
         f"transaction {transaction_id} may have succeeded, or may still succeed until it expires "
         f"at {time_text(decoded.transaction.until_ms)}; {_repeat_advice(decoded)}; find out with: "
-        + wait_command(session, transaction_id)
+        + session.command_line("tx", "wait", transaction_id)
     )
     session.transaction_id = transaction_id
     session.interruption_advice = advice
@@ -425,12 +424,6 @@ def _repeat_advice(decoded: DecodedTransaction) -> str:
     if decoded.transaction.idempotency_key:
         return "repeating it with the same idempotency key is safe"
     return "sending the same bytes again is safe, but signing it again can make it happen twice"
-
-
-def wait_command(session: Session, transaction_id: str) -> str:
-    """Return the command that waits for a transaction at the session's node."""
-    node_option = ("--node", session.flags["node"]) if "node" in session.flags else ()
-    return command_line("tx", "wait", transaction_id, *node_option)
 
 
 def _post(session: Session, decoded: DecodedTransaction, advice: str, *, wait: bool) -> Json:
@@ -584,7 +577,8 @@ def print_outcome(
 def _explain_failure(session: Session, outcome: Json) -> str:
     """Name the failed operation and its accounts, and the reason if it can be reproduced."""
     code = outcome.get("code")
-    explanation = f"{code}: see the receipt with: mbi tx status {outcome['id']}"
+    status_command = session.command_line("tx", "status", outcome["id"])
+    explanation = f"{code}: see the receipt with: {status_command}"
     with contextlib.suppress(MbiError):
         receipt = look_up(session, outcome["id"])
         if receipt["status"] != "failed":  # A proxy may have chosen a node that is behind.

@@ -95,7 +95,9 @@ def test_special_characters_are_neither_yaml_nor_variables() -> None:
 def test_different_file_is_replaced_only_after_confirmation() -> None:
     before = write("")
     assert write("") == before
-    assert "--yes" in mbi("localnet compose --dir net --validators 7", 2).err
+    refusal = mbi("localnet compose --dir net --validators 7", 2).err
+    assert "--yes" in refusal
+    assert "cd net && docker compose down -v" in refusal
     assert yaml.safe_load(Path("net", COMPOSE_FILE).read_text()) == before
     assert "gov-4" in write("--validators 7 --yes")["services"]
 

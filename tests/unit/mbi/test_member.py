@@ -110,3 +110,12 @@ def test_peers_come_from_the_member_files_and_change_only_after_confirmation() -
         config.write(f'[[p2p.peers]]\nname = "x"\nnode_id = "{peer["node_id"]}"\n')
     assert "also in p2p.peers" in mbi("node peers --home b --remove aa --yes").err
     assert not Path("b/members/aa.toml").exists()
+
+
+def test_suggested_commands_name_their_network() -> None:
+    own_port = load_config(Path("a"), {}).http.port
+    assert f"--node http://127.0.0.1:{own_port}" in mbi("member rotate a.toml --home a").err
+    assert "--node URL" in mbi("member remove b.toml bb-1").err
+    mbi("keys new mary --unencrypted --key-dir other")
+    options = "--node http://other:1 --key-dir other"
+    assert options in mbi(f"account new mary --organisation aa {options}").err
