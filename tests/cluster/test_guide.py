@@ -1,8 +1,8 @@
-"""Runs every command of the tutorials and the API guide, in order, on one network.
+"""Follows the README, the API guide and the tutorials, in one folder and on one network.
 
 The network has the sample economy, like that of ``make dev``.
 
-Each line of an ``sh`` block is a command that must succeed, unless it ends with the comment
+Each line of a tutorial's ``sh`` block is a command that must succeed, unless it ends with
 ``# fails with: CODE``. An upper-case placeholder such as ``TRANSACTION`` stands for the id of that
 kind that was printed last. The lines of the following ``text`` block must appear in the output in
 the same order, ignoring whitespace.
@@ -26,15 +26,15 @@ from ledger.values import time_text
 from mbi import Client, Key, Receipt
 from mbi.localnet.sample import populate
 from tests.cluster.cluster import Cluster
+from tests.cluster.waiting import DEADLINE_S
 from tests.unit.mbi.commands import mbi, mbi_json
 
 DOCS: Final = Path("docs").resolve()
-PAGES: Final = [
-    *sorted(DOCS.glob("guide/[1-9]*.md"), key=lambda page: int(page.name.partition("-")[0])),
-    DOCS / "api.md",
-]
+README: Final = DOCS.parent / "README.md"
+TUTORIALS: Final = sorted(
+    DOCS.glob("guide/[1-9]*.md"), key=lambda page: int(page.name.partition("-")[0])
+)
 PLACEHOLDERS: Final = {
-    "ADDRESS": re.compile(r"mbi1\w{38}"),
     "SETTLEMENT": re.compile(r"settlement ([0-9a-f]{64})"),
     "TRANSACTION": re.compile(r"transaction ([0-9a-f]{64})"),
 }
@@ -62,10 +62,54 @@ def terminal(guide_network: Cluster, user: None, monkeypatch: pytest.MonkeyPatch
     monkeypatch.setenv("MBI_NODE", guide_network.nodes[0].entry.http)
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
+@pytest.fixture
+def readers_folder(guide_network: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Work in the folder that has the files of all earlier pages."""
+    monkeypatch.chdir(guide_network.network.directory.parent)
+
+
+def blocks(page: Path, language: str) -> list[str]:
+    """Return a page's code blocks, with the program and the node of this test."""
+    text = page.read_text().replace(".venv/bin/", "")
+    text = text.replace("http://127.0.0.1:26101", os.environ["MBI_NODE"])
+    return re.findall(rf"^```{language}\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
+
+
+def output_of(*command: str) -> str:
+    return subprocess.check_output(command, text=True, timeout=DEADLINE_S)
+
+
+@pytest.mark.usefixtures("readers_folder")
+def test_first_payments_of_the_readme() -> None:
+    _make_dev, _export, *commands = blocks(README, "sh")[0].splitlines()
+    for command in commands:
+        mbi(command.removeprefix("mbi "))
+    (program,) = blocks(README, "python")
+    assert "replayed=False" in output_of(sys.executable, "-W", "error", "-c", program)
+
+
+@pytest.mark.skipif(shutil.which("curl") is None, reason="needs curl")
+@pytest.mark.usefixtures("readers_folder")
+def test_each_paste_of_an_http_example_makes_a_new_payment() -> None:
+    mbi("account new mary")
+    Path("signed.json").write_text("mine")
+    api_guide = DOCS / "api.md"
+    example = json.loads(blocks(api_guide, "json")[0])
+    pasted = 2 * [blocks(README, "sh")[1], blocks(api_guide, "sh")[0]]
+    outputs = [output_of("sh", "-ec", block).splitlines() for block in pasted]
+    responses = [json.loads(lines[0]) for lines in outputs]
+    for response in responses:
+        assert (response.keys(), response["status"]) == (example.keys(), "finalized")
+    assert len({response["id"] for response in responses}) == len(pasted)
+    _, balances, *events = outputs[-1]
+    assert json.loads(balances)["items"][0]["asset"] == "issuer/MYR"
+    assert responses[-1]["id"] in events[-1]
+    assert Path("signed.json").read_text() == "mine"
+
+
+@pytest.mark.usefixtures("readers_folder")
+@pytest.mark.parametrize("page", TUTORIALS, ids=lambda page: page.stem)
 def test_commands_on_the_page_work_as_shown(page: Path) -> None:
-    if "curl " in page.read_text() and shutil.which("curl") is None:
-        pytest.skip("needs curl")
     all_output = block_output = ""
     for kind, content in _BLOCK.findall(page.read_text()):
         if kind == "text":

@@ -37,15 +37,12 @@ def python_blocks(page: str) -> list[str]:
     return re.findall(r"^```python\n(.*?)^```$", (ROOT / page).read_text(), re.M | re.S)
 
 
-@pytest.mark.parametrize(
-    ("page", "output"), [("README.md", "replayed=False"), ("docs/sdk.md", "settlement_closed")]
-)
-def test_python_code_in_documents_runs(net: Devnet, page: str, output: str) -> None:
-    program = "\n".join(python_blocks(page)).replace("http://127.0.0.1:26101", net.urls[0])
+def test_python_code_of_the_sdk_guide_runs(net: Devnet) -> None:
+    program = "\n".join(python_blocks("docs/sdk.md")).replace("http://127.0.0.1:26101", net.urls[0])
     keys = {"MBI_KEYS": str(net.network.accounts_directory)}
     done = run(sys.executable, "-W", "error", "-c", program, settings=keys)
     assert (done.returncode, done.stderr) == (0, "")
-    assert output in done.stdout
+    assert "settlement_closed" in done.stdout
 
 
 def test_application_test_passes_with_the_plugin(tmp_path: Path) -> None:
