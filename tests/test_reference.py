@@ -122,7 +122,7 @@ def test_constants_and_routes_in_documents_exist(page: Path) -> None:
             unknown -= set(re.findall(r"^\w+", file.read_text(), re.MULTILINE))
     assert not unknown
     routes = [re.sub(r"{[^}]*}", "[^/]+", route.path) for route in ROUTES]
-    named = re.findall(r"(?:`|NODE|:26101)(/(?:v1|dev)/[\w/{}]+)", text)
+    named = re.findall(r"(?:`|NODE|:26101)(/(?:v1|dev)/[\w/{}$]+)", text)
     assert [path for path in named if not any(re.fullmatch(route, path) for route in routes)] == []
 
 
