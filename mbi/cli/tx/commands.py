@@ -136,7 +136,7 @@ def tx() -> None:
       mbi tx op burn --from issuer --asset issuer/MYR --amount 100
 
     \b
-    Collect signatures on different machines:
+    Collect signatures on different machines. Use new file names for each payment:
       mbi tx build transfer --to mbi1... --asset issuer/MYR --amount 100 --out draft.json
       mbi tx sign draft.json --from alice --cosigner BOBS_PUBLIC_KEY --at 2h --out partial.json
       mbi tx sign partial.json --from bob --out signed.json
