@@ -39,21 +39,28 @@ def _text(file: Path) -> str:
     return re.sub(r"### Try it\n.*?### Merge it\n", "", file.read_text(), flags=re.DOTALL)
 
 
-def _commands(command: click.Command, name: str) -> Iterator[tuple[str, frozenset[str]]]:
-    """Yield the name and the long options of each command below this one."""
+def _commands(command: click.Command, name: str) -> Iterator[tuple[str, click.Command]]:
+    """Yield this command or group, and all those below it, with their full names."""
+    yield name, command
     if isinstance(command, click.Group):
         context = click.Context(command)
         for word in command.list_commands(context):
             found = command.get_command(context, word)
             assert found is not None
             yield from _commands(found, f"{name} {word}")
-        return
+
+
+def _long_options(command: click.Command) -> frozenset[str]:
     options = (option for option in command.params if isinstance(option, click.Option))
     names = (name for option in options for name in (*option.opts, *option.secondary_opts))
-    yield name, frozenset(name for name in names if name.startswith("--"))
+    return frozenset(name for name in names if name.startswith("--"))
 
 
-COMMANDS = dict(_commands(cli, "mbi"))
+COMMANDS = {
+    name: _long_options(command)
+    for name, command in _commands(cli, "mbi")
+    if not isinstance(command, click.Group)
+}
 
 
 @pytest.mark.parametrize("page", PAGES, ids=_name)
@@ -137,3 +144,24 @@ def test_operating_guide_lists_exactly_the_settings_that_exist() -> None:
     sections = ((name, type(getattr(NodeConfig(), name))) for name in NodeConfig.__struct_fields__)
     settings = {f"{name}.{key}" for name, kind in sections for key in kind.__struct_fields__}
     assert set(re.findall(r"`([\w.]+)`", " ".join(rows))) == settings
+
+
+def _shell_blocks() -> Iterator[tuple[str, str]]:
+    """Yield each help text, and each shell or indented block of a page, with its source's name."""
+    for name, command in _commands(cli, "mbi"):
+        yield name, f"{command.help}\n{command.epilog}"
+    fenced = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
+    for page in (*PAGES, *ROOT.glob("examples/*.md"), *ROOT.glob("tools/**/*.md")):
+        text = page.read_text()
+        blocks = [block for language, block in fenced.findall(text) if language.endswith("sh")]
+        blocks += re.findall(r"(?:^    .*\n)+", fenced.sub("", text), re.MULTILINE)
+        for block in blocks:
+            yield _name(page), block
+
+
+def test_second_paste_neither_extends_nor_submits_an_existing_draft() -> None:
+    """The command with ``--out`` refuses the existing file, and ``&&`` then skips the others."""
+    for name, block in _shell_blocks():
+        for draft in re.findall(r"--add-to (\S+\.json)", block):
+            lines = re.sub(r"(\\|&&)\n", "", block).splitlines()
+            assert all(f"--out {draft}" in line for line in lines if draft in line), name

@@ -3,9 +3,9 @@
 The network has the sample economy, like that of ``make dev``.
 
 Each line of a tutorial's ``sh`` block is a command that must succeed, unless it ends with
-``# fails with: CODE``. An upper-case placeholder such as ``TRANSACTION`` stands for the id of that
-kind that was printed last. The lines of the following ``text`` block must appear in the output in
-the same order, ignoring whitespace.
+``# fails with: CODE``. A final ``&&`` therefore changes nothing here. An upper-case placeholder
+such as ``TRANSACTION`` stands for the id of that kind that was printed last. The lines of the
+following ``text`` block must appear in the output in the same order, ignoring whitespace.
 """
 
 from __future__ import annotations
@@ -120,7 +120,7 @@ def test_commands_on_the_page_work_as_shown(page: Path) -> None:
             continue
         block_output = ""
         for line in content.replace("\\\n", "").splitlines():
-            command, _, error_code = line.partition("  # fails with: ")
+            command, _, error_code = line.removesuffix(" &&").partition("  # fails with: ")
             for placeholder, pattern in PLACEHOLDERS.items():
                 if placeholder in command:
                     command = command.replace(placeholder, pattern.findall(all_output)[-1])

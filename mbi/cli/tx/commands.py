@@ -252,7 +252,7 @@ def _build_draft(
 
     \b
     Examples:
-      mbi tx build transfer --to bob --asset issuer/MYR --amount 100 --out draft.json
+      mbi tx build transfer --to bob --asset issuer/MYR --amount 100 --out draft.json &&
       mbi tx build anchor_record --reference invoice-17 --document invoice.pdf --add-to draft.json
     """
     if out is not None and add_to is not None:
