@@ -165,3 +165,15 @@ def test_second_paste_neither_extends_nor_submits_an_existing_draft() -> None:
         for draft in re.findall(r"--add-to (\S+\.json)", block):
             lines = re.sub(r"(\\|&&)\n", "", block).splitlines()
             assert all(f"--out {draft}" in line for line in lines if draft in line), name
+
+
+def test_commands_have_no_comments_unless_their_guide_prepares_zsh() -> None:
+    """By default, an interactive zsh passes ``#`` and the following words to the command."""
+    blocks = list(_shell_blocks())
+    for name in ("docs/guide/README.md", "docs/operating.md"):
+        assert (name, "    setopt interactivecomments\n") in blocks
+    for name, block in blocks:
+        for comment in re.findall(r"(?:^| )#.*", block, re.MULTILINE):
+            names_error = name.startswith("docs/guide/") and comment.startswith(" # fails with: ")
+            names_member = name == "docs/operating.md" and re.fullmatch(r"# [a-z, -]+:", comment)
+            assert names_error or names_member, f"{name}: {comment}"

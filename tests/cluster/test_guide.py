@@ -81,7 +81,7 @@ def output_of(*command: str) -> str:
 
 @pytest.mark.usefixtures("readers_folder")
 def test_first_payments_of_the_readme() -> None:
-    _make_dev, _export, *commands = blocks(README, "sh")[0].splitlines()
+    _export, *commands = blocks(README, "sh")[0].splitlines()
     for command in commands:
         mbi(command.removeprefix("mbi "))
     (program,) = blocks(README, "python")

@@ -30,8 +30,8 @@ const env = {
   MBI_NODE: shiftPorts("http://127.0.0.1:26101"),
 };
 
-const [makeDev, exportKeys, ...payment] = first.split("\n");
-const dev = spawn(`exec ${makeDev}`, {
+const [exportKeys, ...payment] = first.split("\n");
+const dev = spawn("exec make dev", {
   cwd: clone,
   env,
   shell: true,
@@ -64,8 +64,8 @@ function runInTerminal(lines) {
   });
 }
 
-test("the four quick-start commands make a payment that appears in the explorer", async () => {
-  assert.equal(first.split("\n").length, 4);
+test("the quick-start commands make a payment that appears in the explorer", async () => {
+  assert.equal(first.split("\n").length, 3);
   await Promise.race([ready, ended]);
   const [address] = runInTerminal(payment.join("\n")).match(/mbi1\w+/);
   const page = await openPage(section.match(/<(http.*?)>/)[1]);

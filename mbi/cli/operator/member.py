@@ -320,7 +320,10 @@ def rotate(session: Session, file: Path, home: Path, finish: bool) -> None:
     \b
     Example:
       mbi member rotate bank.toml --home node
-      mbi network propose change.json --member bank.toml    # then approve and submit it
+      mbi network propose change.json --member bank.toml
+
+    \b
+    Once the change is approved and submitted:
       mbi member rotate bank.toml --home node --finish
     """
     before = read_member(file)

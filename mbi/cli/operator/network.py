@@ -86,8 +86,9 @@ def network() -> None:
 
     \b
     Example: add a validator whose node is already running as an observer.
+    Run the second command on each validator.
       mbi network propose change.json --member treasury.toml
-      mbi network approve change.json --home HOME   # on each validator
+      mbi network approve change.json --home HOME
       mbi network submit change.json --from treasury-admin --wait
     """
 

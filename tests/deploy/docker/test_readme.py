@@ -33,11 +33,6 @@ def blocks(page: str, heading: str) -> list[str]:
     return re.findall(r"```(?:ba)?sh\n(.*?)```", section, re.DOTALL)
 
 
-def commands_of(block: str) -> list[str]:
-    """Return the lines of a shell block without their comments."""
-    return [line.split(" #")[0].strip() for line in block.splitlines()]
-
-
 class Shell:
     """Runs README commands in a clone, under a separate Compose project name."""
 
@@ -76,8 +71,8 @@ def identifier_of(text: str) -> str:
 
 def test_readme_commands_work_as_described(shell: Shell) -> None:
     """The network survives one stopped validator, halts with two, resumes, and is removed."""
-    (faults,) = map(commands_of, blocks("README.md", "Docker Compose"))
-    (tools,) = map(commands_of, blocks(GUIDE, "The Compose network"))
+    faults = "".join(blocks("README.md", "Docker Compose")).splitlines()
+    tools = "".join(blocks(GUIDE, "The Compose network")).splitlines()
     up, ready, send, stop_one, again, stop_two, show_missing, start, resumed = faults
     new_account, pay, statement, bench, down = tools
     network = shell.network
