@@ -5,7 +5,7 @@
  * state proof names the next key in the state, and the attestations of one document have adjacent
  * keys. Following those keys therefore visits every attestation, and proves that there is no other.
  */
-import { MbiError, isHex, unhex, unpack } from "./codec.js";
+import { MbiError, copyData, isHex, unhex, unpack } from "./codec.js";
 import { verifyProof } from "./verify.js";
 
 /**
@@ -57,11 +57,12 @@ export async function verifyDocument(client, document, { dev = false, ...trusted
   if (!isHex(document) || document.length !== 64) {
     throw new MbiError("invalid_field", "Expected a hash of 64 lower-case hex digits.");
   }
+  const ownTrusted = copyData(trusted);
   const { ready, reason, now_ms: nodeTimeMs } = await client.request("/v1/status");
   if (!ready) throw new MbiError("not_ready", `The node is not ready: ${reason}`);
   const clockOffsetMs = dev === true ? nodeTimeMs - Date.now() : 0;
   const nowMs = () => Date.now() + clockOffsetMs;
-  const prove = (key) => proveKey(client, key, trusted, nowMs);
+  const prove = (key) => proveKey(client, key, ownTrusted, nowMs);
 
   const prefix = ATTESTATION_PREFIX + document;
   // The prefix itself is never a key. The proof of its absence names the first key after it.

@@ -55,6 +55,16 @@ export function validateKeys(value, names, path) {
   }
 }
 
+/**
+ * Copy JSON data before a call first waits, because the caller may then reuse its objects. Unlike
+ * `structuredClone`, this also copies a proxy. Other values are left for validation to reject.
+ */
+export function copyData(value) {
+  if (Array.isArray(value)) return value.map(copyData);
+  if (!isPlainObject(value)) return value;
+  return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, copyData(item)]));
+}
+
 const utf8Encoder = new TextEncoder();
 const utf8Decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 

@@ -9,6 +9,9 @@
  * every operation that the node supports. It therefore trusts the node for that layout: sign only
  * with the schema of a node that you trust, reached over loopback or TLS.
  *
+ * A call uses its arguments as they are when it is made, so a loop may refill the same objects. The
+ * exception is an outside signer, which is not copied.
+ *
  * @example
  * const client = new Client("http://127.0.0.1:26101");
  * const key = await newKey(privateKeyHex);
@@ -19,6 +22,7 @@ import * as ed25519 from "./vendor/noble-ed25519.js";
 import {
   ADDRESS_BYTES,
   MbiError,
+  copyData,
   digest,
   expect,
   formatAddress,
@@ -73,17 +77,6 @@ function rejectSurplus(surplus, usage) {
   if (surplus.length > 0) throw new MbiError("invalid_field", `too many arguments; use ${usage}`);
 }
 
-/**
- * Copy JSON data before a call first waits, because the caller may then reuse its objects. Unlike
- * `structuredClone`, this also copies a proxy. Other values are left for validation to reject.
- */
-function copyData(value) {
-  if (value === NO_OPERATIONS) return value;
-  if (Array.isArray(value)) return value.map(copyData);
-  if (!isPlainObject(value)) return value;
-  return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, copyData(item)]));
-}
-
 // --- Keys ----------------------------------------------------------------------------------------
 
 const SECRET_DIGITS = 64;
@@ -136,8 +129,8 @@ export async function newKey(...secrets) {
   return { secret, publicKey, address };
 }
 
-/** Return the `publicKey` and `sign` function of an outside signer, or of a key from `newKey`. */
-async function toSigner(key) {
+/** Return an outside signer unchanged, or a signer with its own copy of a key from `newKey`. */
+function toSigner(key) {
   if (typeof key?.sign === "function") {
     // A signer may have fields of its own, so only this mistake can be recognized.
     const misplaced = Object.keys(key).find((name) => /^idempotency.?key$/i.test(name));
@@ -145,11 +138,15 @@ async function toSigner(key) {
     throw new MbiError("invalid_field", `key.${misplaced}: a signer takes no idempotency key`);
   }
   validateKeys(key, ["secret", "publicKey", "address"], "key");
-  if ((await derivePublicKey(key.secret)) !== key.publicKey) {
+  const { secret, publicKey } = key;
+  return { publicKey, sign: (message) => signWithKey(secret, publicKey, message) };
+}
+
+async function signWithKey(secret, publicKey, message) {
+  if ((await derivePublicKey(secret)) !== publicKey) {
     throw new MbiError("invalid_field", "key.publicKey does not belong to key.secret; use newKey");
   }
-  const secret = unhex(key.secret);
-  return { publicKey: key.publicKey, sign: (message) => ed25519.signAsync(message, secret) };
+  return ed25519.signAsync(message, unhex(secret));
 }
 
 // --- Transactions --------------------------------------------------------------------------------
@@ -195,7 +192,8 @@ function rejectSeconds(timeMs, path) {
  */
 export async function sign(schema, chainId, key, transaction, ...surplus) {
   rejectSurplus(surplus, "sign(schema, chainId, key, { idempotency_key, ... })");
-  const signer = await toSigner(key);
+  // Nothing may wait until the body is encoded, because the caller may then reuse its objects.
+  const signer = toSigner(key);
   const { body, message, publicKey } = encodeBody(schema, chainId, signer, transaction);
   const signature = new Uint8Array(await signer.sign(message));
   const isValid =
@@ -464,22 +462,24 @@ export class Client {
    */
   async sign(key, sender, operations, options = {}, ...surplus) {
     rejectSurplus(surplus, "sign(key, sender, operations, { idempotencyKey, memo })");
+    const signer = toSigner(key);
     const draft = await this.#draft(sender, copyData(operations), options);
-    return sign(draft.schema, draft.chainId, key, draft.transaction);
+    return sign(draft.schema, draft.chainId, signer, draft.transaction);
   }
 
   /** Return a transaction with a nonce and an expiry, and what is needed to encode it. */
   async #draft(sender, operations, options) {
     validateKeys(options, ["memo", "validForMs", "idempotencyKey"], "options");
-    const { memo = "", validForMs = 60_000 } = options;
+    const { memo = "", validForMs = 60_000, idempotencyKey } = options;
+    const hasKey = "idempotencyKey" in options;
     toWire(validForMs, VALIDITY, "validForMs");
     const schema = await this.schema();
     const status = await this.#status();
     const nowMs = status.dev ? status.now_ms : Date.now();
     const [nonce] = randomValues(new BigUint64Array(1));
     const transaction = { sender, nonce, until_ms: nowMs + validForMs, operations, memo };
-    if ("idempotencyKey" in options) {
-      transaction.idempotency_key = idempotencyKeyToWire(options.idempotencyKey, "idempotencyKey");
+    if (hasKey) {
+      transaction.idempotency_key = idempotencyKeyToWire(idempotencyKey, "idempotencyKey");
     }
     return { schema, chainId: status.chain_id, transaction };
   }
@@ -532,9 +532,10 @@ export class Client {
     rejectSurplus(surplus, "send(key, sender, operations, { idempotencyKey, memo })");
     validateKeys(options, ["memo", "validForMs", "idempotencyKey", "secretIsPublic"], "options");
     // The caller could change its objects while this call waits, but all attempts must be the same.
+    const signer = toSigner(key);
     const ownOptions = { ...options };
     const ownOperations = copyData(operations);
-    return this.#sendingSlots.run(() => this.#send(key, sender, ownOperations, ownOptions));
+    return this.#sendingSlots.run(() => this.#send(signer, sender, ownOperations, ownOptions));
   }
 
   /**
@@ -556,8 +557,9 @@ export class Client {
   async giveUp(key, sender, idempotencyKey, ...surplus) {
     rejectSurplus(surplus, "giveUp(key, sender, idempotencyKey)");
     const options = { idempotencyKey: idempotencyKeyToWire(idempotencyKey, "idempotencyKey") };
+    const signer = toSigner(key);
     try {
-      return await this.#sendingSlots.run(() => this.#send(key, sender, NO_OPERATIONS, options));
+      return await this.#sendingSlots.run(() => this.#send(signer, sender, NO_OPERATIONS, options));
     } catch (error) {
       const isClear = ["idempotency_conflict", "invalid_field", "wrong_chain"].includes(error.code);
       if (isClear || !(error instanceof MbiError)) throw error;

@@ -12,6 +12,7 @@
 import { verifyAsync } from "./vendor/noble-ed25519.js";
 import {
   MbiError,
+  copyData,
   expect,
   hex,
   isPlainObject,
@@ -287,15 +288,17 @@ async function* fetchBlocks(firstHeight, lastHeight, fetchBlock) {
  */
 export async function verifyBlock(block, chainId, fetchBlock) {
   const chain = unhex(chainId);
-  let header = await readBlockHeader(chain, block);
+  const ownBlock = copyData(block);
+  let header = await readBlockHeader(chain, ownBlock);
 
-  const { certificate } = block;
+  const { certificate } = ownBlock;
   check(
     certificate,
     "light_not_finalized",
     "The node has no certificate for this block yet. Try again after the next block.",
   );
-  for await (const child of fetchBlocks(block.height + 1, certificate.height, fetchBlock)) {
+  const fetchCopy = async (height) => copyData(await fetchBlock(height));
+  for await (const child of fetchBlocks(ownBlock.height + 1, certificate.height, fetchCopy)) {
     check(
       child.header.parent_hash === header.hash,
       "light_not_finalized",
@@ -338,26 +341,30 @@ export async function verifyProof(bytes, trusted) {
   expect(areEpochs, "trusted.checkpoints", "an object that maps epochs to hashes", checkpoints);
   expect(bytes instanceof Uint8Array, "bytes", "a Uint8Array", bytes);
 
-  const checksum = await taggedHash("MBI-PROOF-v1", bytes.subarray(0, -CHECKSUM_FIELD_BYTES));
+  // The caller may reuse its objects once this call waits. `slice` would not copy a Node.js Buffer.
+  const ownBytes = new Uint8Array(bytes);
+  const ownCheckpoints = { ...checkpoints };
+  const genesisMembers = [...validators]
+    .sort((a, b) => (a.consensus_key < b.consensus_key ? -1 : 1))
+    .map(validatorToWire);
+
+  const checksum = await taggedHash("MBI-PROOF-v1", ownBytes.subarray(0, -CHECKSUM_FIELD_BYTES));
   check(
-    hex(checksum) === hex(bytes.subarray(-HASH_BYTES)),
+    hex(checksum) === hex(ownBytes.subarray(-HASH_BYTES)),
     "light_damaged_proof",
     "The proof file is damaged: its checksum does not match.",
   );
   const [version, chain, setChanges, lastHeader, certificate, historyPath, claimHeader, claim] =
-    decode(bytes, isProof, "light_damaged_proof", "The proof file");
+    decode(ownBytes, isProof, "light_damaged_proof", "The proof file");
   check(
     version === PROOF_VERSION && hex(chain) === chainId,
     "light_damaged_proof",
     `Expected a version ${PROOF_VERSION} proof for the network ${chainId}.`,
   );
 
-  const genesisMembers = [...validators]
-    .sort((a, b) => (a.consensus_key < b.consensus_key ? -1 : 1))
-    .map(validatorToWire);
   const epochs = [...setChanges, [lastHeader, certificate]];
   const headers = await verifyEpochs(chain, epochs, genesisMembers);
-  for (const [epoch, checkpoint] of Object.entries(checkpoints)) {
+  for (const [epoch, checkpoint] of Object.entries(ownCheckpoints)) {
     const code = "light_checkpoint_mismatch";
     check(epoch in headers, code, `The proof ends before epoch ${epoch}, which has a checkpoint.`);
     const openingHash = headers[epoch].previous_boundary_hash;

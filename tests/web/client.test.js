@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { test } from "node:test";
+import { verifyDocument } from "../../clients/js/attestations.js";
 import {
   Client,
   accountAddress,
@@ -235,4 +236,21 @@ test("the blocks before a later certificate are requested 16 at a time", async (
     await assert.rejects(verification, /does not build on this block/);
     assert.equal(fetchWrongBlock.mock.callCount(), requestCount);
   }
+});
+
+test("a block is verified as it was at the call", async () => {
+  const fetchBlock = (height) => client.request(`/v1/blocks/${height}`);
+  const block = await fetchBlock(1);
+  const forged = { ...block, header: { parent_hash: "ab".repeat(32) } };
+  const verification = verifyBlock(forged, chainId, fetchBlock);
+  Object.assign(forged.header, block.header);
+  await assert.rejects(verification, /does not match this block/);
+});
+
+test("a document is verified with the checkpoints that were trusted at the call", async () => {
+  const { validators } = await client.request("/v1/genesis");
+  const trusted = { chainId, validators, checkpoints: { 0: "ab".repeat(32) } };
+  const verification = verifyDocument(client, "00".repeat(32), trusted);
+  delete trusted.checkpoints[0];
+  await assert.rejects(verification, { code: "light_checkpoint_mismatch" });
 });

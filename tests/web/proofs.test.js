@@ -52,3 +52,14 @@ test("very long and very deep arrays are rejected with a code", async () => {
   await assertRejected(withHistoryPath(Array(200_000).fill(Uint8Array.of())), "light_not_executed");
   await assertRejected(new Uint8Array(100_000).fill(0x91), "light_damaged_proof");
 });
+
+test("a caller may reuse its buffer and trusted values as soon as it has called", async () => {
+  const buffer = Buffer.from(format.proofs[0].file, "hex");
+  const trusted = { ...structuredClone(trustedOf(format)), checkpoints: {} };
+  const expected = await verifyProof(buffer, trusted);
+  const verification = verifyProof(buffer, trusted);
+  buffer.fill(0);
+  trusted.validators[0].name = "other";
+  trusted.checkpoints[0] = "ab".repeat(32);
+  assert.deepEqual(await verification, expected);
+});

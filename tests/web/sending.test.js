@@ -236,6 +236,41 @@ test("a caller may reuse its operation as soon as it has called send", async () 
   assert.equal(changes.at(-1).amount, "1");
 });
 
+test("a caller may reuse its key and transaction as soon as it has called the offline sign", async () => {
+  const fields = { sender: key.address, nonce: 1n, until_ms: Date.now(), memo: "" };
+  const transaction = { ...fields, operations: [payment("1")], idempotency_key: "A" };
+  const reusedKey = { ...key };
+  const signOffline = () => mbi.sign(schema, "00".repeat(32), reusedKey, transaction);
+  const expected = await signOffline();
+  const signing = signOffline();
+  transaction.operations[0].amount = "2";
+  transaction.idempotency_key = "B";
+  reusedKey.secret = bob.private_key;
+  assert.deepEqual(await signing, expected);
+});
+
+test("a caller may reuse its key and options as soon as it has called the client", async () => {
+  const otherKey = await newKey();
+  const operations = [payment("1")];
+  const calls = [
+    (key, options) => client.send(key, alice.address, operations, options),
+    (key, options) => client.giveUp(key, alice.address, options.idempotencyKey),
+    async (key, options) =>
+      client.submit(await client.sign(key, alice.address, operations, options)),
+  ];
+  for (const call of calls) {
+    const idempotencyKey = randomUUID();
+    const options = { idempotencyKey };
+    const reusedKey = { ...key };
+    const calling = call(reusedKey, options);
+    Object.assign(reusedKey, otherKey);
+    delete options.idempotencyKey;
+    const { id } = await calling;
+    const path = `/v1/idempotency-keys/${alice.address}?key=${idempotencyKey}`;
+    assert.equal((await client.request(path)).transaction_id, id);
+  }
+});
+
 test("concurrent and repeated calls with one key pay once, and a changed call conflicts", async () => {
   const options = { idempotencyKey: "urn:order_17/../b", memo: "rent" };
   let receipts;
