@@ -1,7 +1,7 @@
 """One class for each operation of the ledger (protocol section 4).
 
 Addresses are strings such as ``mbi1...``, and times are ``datetime`` objects with a time zone. The
-values are validated when a request is sent.
+values are validated when a request is sent. A list is copied into a tuple, so you can reuse it.
 
 This file is generated from the ledger's classes by ``python -m tools.generate``.
 """
@@ -9,6 +9,7 @@ This file is generated from the ledger's classes by ``python -m tools.generate``
 from __future__ import annotations
 
 from collections.abc import Sequence
+from copy import deepcopy
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -63,8 +64,25 @@ Chamber = Literal[
 """The sector that an organisation and its validators belong to."""
 
 
+def _copy(value: object) -> object:
+    """Turn a list into a tuple, and copy a dict, such as a record from the HTTP API."""
+    if isinstance(value, list | tuple):
+        return tuple(_copy(item) for item in value)
+    if isinstance(value, dict):
+        return deepcopy(value)
+    return value
+
+
+class _CopiesFields:
+    """A frozen dataclass alone would still change with a list that its creator refills."""
+
+    def __post_init__(self) -> None:
+        for name, value in vars(self).items():
+            object.__setattr__(self, name, _copy(value))
+
+
 @dataclass(frozen=True, kw_only=True)
-class Operation:
+class Operation(_CopiesFields):
     """Base class of all operations."""
 
     source: str | None = None
@@ -72,7 +90,7 @@ class Operation:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Change:
+class Change(_CopiesFields):
     """Base class of the changes that :class:`ChangeNetwork` applies."""
 
 

@@ -263,7 +263,11 @@ class AsyncAccount:
         return receipt
 
     async def send_many(self, requests: Iterable[Request]) -> list[Receipt | TransactionError]:
-        """Send each request in its own transaction. See :meth:`mbi.Account.send_many`."""
+        """Send each request in its own transaction. See :meth:`mbi.Account.send_many`.
+
+        It takes all requests when the coroutine starts to run, which is later than the call. With
+        ``create_task`` or ``gather``, give each call a list of its own.
+        """
         steps = self._sender.send_many(requests)
         results: list[Receipt | TransactionError] = await self._run(steps)
         return results

@@ -109,7 +109,8 @@ class Sender:
     def send_many(self, requests: Iterable[Request]) -> Steps[list[Result]]:
         """Validate all requests, then send them, and return their results in the same order."""
         submissions = []
-        for index, request in enumerate(requests):
+        # Preparing a request can wait for a node, and the caller may refill its list meanwhile.
+        for index, request in enumerate(tuple(requests)):
             try:
                 submission = yield from self._prepare(request)
             except UsageError as error:

@@ -48,10 +48,10 @@ class Transaction:
     def __init__(self, wire: bytes, *, chain_id: str) -> None:
         """Decode a transaction of the given chain, or raise :class:`UsageError`."""
         self.chain_id = plain_text(chain_id)
-        self.wire = wire
+        self.wire = bytes(wire)  # The caller could refill a bytearray.
         """The canonical encoding, in which a missing signature consists of zeros."""
         with as_usage_error():
-            self.decoded = decode_transaction(Digest(parse_chain_id(chain_id)), wire)
+            self.decoded = decode_transaction(Digest(parse_chain_id(chain_id)), self.wire)
             """The same transaction in the ledger's own types."""
 
     @classmethod

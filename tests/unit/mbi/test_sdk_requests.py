@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from datetime import UTC, datetime, timedelta
+from typing import Any
 
 import pytest
 
@@ -25,6 +26,36 @@ def build(operation: ops.Operation, chain_id: str = CHAIN_ID) -> mbi.Transaction
         signers=[KEY.public_key],
         until=datetime.now(UTC) + timedelta(minutes=5),
     )
+
+
+def test_operations_and_changes_do_not_follow_the_callers_objects() -> None:
+    record = {"public_key": KEY.public_key.hex(), "weight": 1}
+    keys: list[Any] = [record]
+    powers: list[ops.AssetClass] = ["land"]
+    operation = ops.SetKeys(keys=keys, transfer_threshold=1, admin_threshold=1)
+    change = ops.SetOrganisation(organisation="gov-1", admin=KEY.address, powers=powers, weight=1)
+    before = build(operation).operations
+    record["weight"] = 2
+    keys.clear()
+    powers.clear()
+    assert build(operation).operations == before
+    assert change.powers == ("land",)
+
+
+def test_transaction_does_not_follow_the_callers_buffer() -> None:
+    wire = build(BURN).wire
+    buffer: Any = bytearray(wire)
+    transaction = mbi.Transaction(buffer, chain_id=CHAIN_ID)
+    buffer[:] = bytes(len(wire))
+    assert transaction.wire == wire
+
+
+async def test_send_many_takes_all_requests_before_it_waits(node: FakeNode) -> None:
+    requests = 3 * [mbi.Request(BURN, idempotency_key="same")]
+    async with mbi.AsyncClient(node.url) as client:
+        asyncio.get_running_loop().call_soon(requests.pop)  # This runs when the call first waits.
+        with pytest.raises(mbi.UsageError, match="3 requests have the key"):
+            await client.account(KEY).send_many(requests)
 
 
 def test_simulation_sends_no_signature(node: FakeNode) -> None:
