@@ -212,8 +212,16 @@ def hide_credentials(text: str) -> str:
 
 
 def command_line(*arguments: object) -> str:
-    """Return a shell-quoted ``mbi`` command that works when pasted into the user's shell."""
-    return shlex.join([*_program(), *map(str, arguments)])
+    """Return a shell-quoted ``mbi`` command that works when pasted into the user's shell.
+
+    The URL after ``--node`` loses its user and password, because hints are logged and forwarded.
+    """
+    words = _program()
+    for argument in map(str, arguments):
+        # The URL may be malformed or lack a scheme, so its credentials extend to the last @.
+        is_url = words[-1] == "--node"
+        words.append(re.sub(r"(?s)^(\w+://)?.*@", r"\1", argument) if is_url else argument)
+    return shlex.join(words)
 
 
 def _program() -> list[str]:

@@ -118,4 +118,17 @@ def test_suggested_commands_name_their_network() -> None:
     assert "--node URL" in mbi("member remove b.toml bb-1").err
     mbi("keys new mary --unencrypted --key-dir other")
     options = "--node http://other:1 --key-dir other"
-    assert options in mbi(f"account new mary --organisation aa {options}").err
+    for_admin = mbi(f"account new mary --organisation aa {options}").err
+    assert "--node http://other:1" in for_admin
+    assert "--key-dir" not in for_admin
+
+
+@pytest.mark.parametrize("scheme", ["https://", ""])
+@pytest.mark.parametrize("credentials", ["alice:secret", "alice:a b@c/d#e", "token"])
+def test_suggested_commands_have_no_credentials(scheme: str, credentials: str) -> None:
+    mbi("keys new mary --unencrypted")
+    option = f"--node '{scheme}{credentials}@node.example/ledger'"
+    expected = f"--node {scheme}node.example/ledger\n"
+    assert mbi(f"account new mary --organisation aa {option}").err.endswith(expected)
+    Path("a.toml").rename("a@1.toml")
+    assert mbi(f"member rotate a@1.toml --home a {option}").err.endswith(f"a@1.toml {expected}")
