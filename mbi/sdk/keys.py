@@ -51,8 +51,10 @@ class Key(SigningKey):
         return cls(secrets.token_bytes(SEED_BYTES))
 
     @classmethod
-    def load(cls, path: str | os.PathLike[str], passphrase: bytes | None = None) -> Key:
+    def load(cls, path: str | os.PathLike[str], passphrase: str | bytes | None = None) -> Key:
         """Read a key file that was written by :meth:`save`, ``mbi keys`` or OpenSSL.
+
+        A passphrase that is text is encoded as UTF-8.
 
         The file may instead hold the PKCS#11 URI of a key in hardware. The passphrase is then the
         token's PIN, and signing raises :class:`MbiError` if the token fails.
@@ -65,6 +67,7 @@ class Key(SigningKey):
 
         file = expand_home(path)
         reject_stale_key_directory(file.parent)
+        passphrase = _encode_passphrase(passphrase)
         try:
             if keyfiles.is_hardware_key(file):
                 return _KeyInHardware(keyfiles.open_key(file, passphrase))
@@ -72,17 +75,25 @@ class Key(SigningKey):
         except KeyFileError as error:
             raise UsageError(str(error)) from error
 
-    def save(self, path: str | os.PathLike[str], passphrase: bytes | None = None) -> None:
+    def save(self, path: str | os.PathLike[str], passphrase: str | bytes | None = None) -> None:
         """Write the key to a new file with mode 0600, encrypted if there is a passphrase.
 
+        A passphrase that is text is encoded as UTF-8.
+
         Raises:
-            UsageError: The file exists or cannot be created, the passphrase is empty, or the key
-                is in hardware.
+            UsageError: The file exists or cannot be created, the passphrase is empty or contains a
+                line break, or the key is in hardware.
         """
         from node.home.keyfiles import write_key
 
         file = expand_home(path)
         reject_stale_key_directory(file.parent)
+        passphrase = _encode_passphrase(passphrase)
+        if passphrase and (b"\n" in passphrase or b"\r" in passphrase):
+            raise UsageError(
+                "the passphrase contains a line break, so the command line could not open the key; "
+                "remove the line break"
+            )
         try:
             write_key(file, self._seed, passphrase)
         except (KeyFileError, ValueError) as error:
@@ -110,8 +121,15 @@ class _KeyInHardware(Key):
         except KeyFileError as error:
             raise MbiError(str(error)) from error
 
-    def save(self, path: str | os.PathLike[str], passphrase: bytes | None = None) -> None:
+    def save(self, path: str | os.PathLike[str], passphrase: str | bytes | None = None) -> None:
         raise UsageError("a key in hardware cannot be saved; back it up with the vendor's tool")
+
+
+def _encode_passphrase(passphrase: str | bytes | None) -> bytes | None:
+    try:
+        return passphrase.encode() if isinstance(passphrase, str) else passphrase
+    except UnicodeEncodeError:  # This error holds the passphrase, so it is not passed on.
+        raise UsageError("the passphrase is not valid Unicode; pass it as bytes") from None
 
 
 def default_address(signer: Signer) -> str:

@@ -139,7 +139,7 @@ def read_key(path: Path, passphrase: bytes | None, *, require_encryption: bool =
         raise KeyFileError("key_in_hardware", path, reason)
     content = _read_private_file(path)
     needs_passphrase = _needs_passphrase(path, content)
-    if needs_passphrase and passphrase is None:
+    if needs_passphrase and not passphrase:
         raise KeyFileError("passphrase_required", path, "is encrypted and no passphrase was given")
     if require_encryption and not needs_passphrase:
         remedy = f"encrypt it with: mbi keys import NAME --file {shlex.quote(str(path))}"

@@ -20,6 +20,7 @@ from ledger.json_codec import operation_to_json
 from mbi import ops
 from mbi.sdk.conversion import ledger_operations
 from mbi.sdk.urls import parse_node_url
+from node.home.keyfiles import write_key
 from tools.generate import ops_module, vectors
 
 KEY = mbi.Key(bytes(32))
@@ -167,6 +168,26 @@ def test_key_is_saved_and_loaded_but_never_overwritten(tmp_path: Path) -> None:
         KEY.save(tmp_path / "key.pem")
     with pytest.raises(mbi.UsageError, match=r"other\.pem"):
         mbi.Key.load(tmp_path / "other.pem")
+
+
+@pytest.mark.usefixtures("cheap_encryption")
+def test_passphrase_may_be_text(tmp_path: Path) -> None:
+    KEY.save(tmp_path / "key.pem", "café")
+    for passphrase in ("café", b"caf\xc3\xa9"):
+        assert mbi.Key.load(tmp_path / "key.pem", passphrase).address == KEY.address
+    for wrong in (None, "", "cafe", "\ud800"):
+        with pytest.raises(mbi.UsageError, match="passphrase"):
+            mbi.Key.load(tmp_path / "key.pem", wrong)
+
+
+@pytest.mark.usefixtures("cheap_encryption")
+@pytest.mark.parametrize("text", ["words\n", "words\r", "two\nlines"])
+def test_passphrase_with_a_line_break_only_opens_a_key(tmp_path: Path, text: str) -> None:
+    for passphrase in (text, text.encode()):
+        with pytest.raises(mbi.UsageError, match="line break"):
+            KEY.save(tmp_path / "key.pem", passphrase)
+    write_key(tmp_path / "key.pem", bytes(32), text.encode())
+    assert mbi.Key.load(tmp_path / "key.pem", text).address == KEY.address
 
 
 @pytest.mark.parametrize(
