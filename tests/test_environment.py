@@ -193,3 +193,15 @@ def test_setup_prefers_an_optimized_interpreter(project: Path, tmp_path: Path) -
         write_program(tmp_path / name, script)
     run = make(project, "PYTHON=", PATH=f"{tmp_path}:/usr/bin:/bin")
     assert f"with 3 ({tmp_path}/python3.11, an optimized build)" in run.stdout
+
+
+@pytest.mark.parametrize("entry", [".venv/bin", "{project}/.venv/bin/"])
+def test_an_environment_is_not_created_from_its_own_python(project: Path, entry: str) -> None:
+    make(project)
+    project = project.rename(project.with_name("renamed"))
+    (project / "python3").symlink_to(Path(sys.executable).resolve())
+    # Without this, make could prefer another interpreter of the machine because it is optimized.
+    choice = ("PYTHON=", "INTERPRETERS=python3", "IS_OPTIMIZED=pass")
+    run = make(project, *choice, PATH=f"{entry.format(project=project)}:{project}:/usr/bin:/bin")
+    assert run.returncode == 0, run.stderr
+    assert f"({project}/python3," in run.stdout
