@@ -13,7 +13,7 @@ from typing import Any, Final, Literal
 
 from msgspec import Struct
 
-from ledger.errors import InvariantViolation
+from ledger.errors import AccountUnknown, InvariantViolation
 from ledger.execution import find_original
 from ledger.idempotency import IdempotencyConflict, IdempotencyDuplicate, used_key_error
 from ledger.instruments.orders import HoldOrdered, OrderHold
@@ -279,6 +279,8 @@ def _failure_detail(decoded: DecodedTransaction, receipt: Receipt) -> str:
     roles = [f"{name} {format_address(address)}" for name, address in accounts.items() if address]
     position = f"operation {index + 1} of {len(operations)}"
     detail = f"{position} ({name_of(type(operation))}) failed, with {', '.join(roles)}"
+    if receipt.code == AccountUnknown.code:
+        detail += "; every account that the operation names must be registered"
     if accounts["source"] not in proven_accounts(decoded.transaction, receipt):
         detail += "; this receipt does not prove that the source signed"
     return detail

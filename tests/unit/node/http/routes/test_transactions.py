@@ -163,6 +163,7 @@ def test_failure_names_the_operation_and_its_accounts(served: Served) -> None:
     detail = served.api.get(f"/v1/transactions/{signed.id}")["detail"]
     assert detail.startswith("operation 2 of 2 (transfer) failed")
     assert f"to {format_address(stranger)}" in detail
+    assert "every account that the operation names must be registered" in detail
 
 
 def test_public_keys_are_validated_only_for_correctly_signed_submissions(served: Served) -> None:
