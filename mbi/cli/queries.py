@@ -144,7 +144,8 @@ def validators(session: Session) -> None:
     warn_if_stale(session)
     consensus = session.client().get("/v1/consensus")
     session.output.result(consensus, text=f"epoch {consensus['epoch']}")
-    _print_table(session, consensus["validators"], VALIDATOR_COLUMNS)
+    rows = sorted(consensus["validators"], key=lambda item: (item["chamber"], item["name"]))
+    _print_table(session, rows, VALIDATOR_COLUMNS)
 
 
 @click.group(cls=MbiGroup)
