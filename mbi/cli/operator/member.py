@@ -143,7 +143,7 @@ def _node_options(command: Command) -> Command:
             "--address",
             metavar="HOST:PORT",
             help="Where other nodes reach this node, such as mbi.bank.example:26100 or "
-            "[::1]:26100. An observer without an address only dials out.",
+            "'[::1]:26100'. An observer without an address only dials out.",
         ),
         click.option(
             "--port",
