@@ -16,6 +16,7 @@ import (
 	"io"
 	"log"
 	"net/http"
+	"net/url"
 	"os"
 	"strings"
 	"time"
@@ -29,6 +30,9 @@ func main() {
 		log.Fatal("usage: go run pay.go URL KEY_FILE TO MINOR_UNITS IDEMPOTENCY_KEY")
 	}
 	api := strings.TrimSuffix(os.Args[1], "/") + "/v1"
+	if _, err := url.Parse(api); err != nil { // The error would quote a password.
+		log.Fatal("nothing was sent, because URL is malformed; percent-encode any password in it")
+	}
 	key := loadKey(os.Args[2])
 	transfer := object{"type": "transfer", "to": os.Args[3], "asset": "issuer/MYR", "amount": os.Args[4]}
 	idempotencyKey := os.Args[5]
@@ -60,9 +64,9 @@ func main() {
 }
 
 // call posts a JSON body, decodes the response into result, and returns the response's text.
-func call(url string, body object, result any) []byte {
+func call(endpoint string, body object, result any) []byte {
 	client := http.Client{Timeout: time.Minute}
-	response, err := client.Post(url, "application/json", bytes.NewReader(must(json.Marshal(body))))
+	response, err := client.Post(endpoint, "application/json", bytes.NewReader(must(json.Marshal(body))))
 	if err != nil {
 		fail(err.Error())
 	}

@@ -63,7 +63,7 @@ def call(url: str, body: bytes | None = None) -> Any:
     except HTTPError as error:
         exit_unconfirmed(f"{url}: {error}: {error.read().decode(errors='replace')}")
     except (OSError, HTTPException, ValueError) as error:
-        exit_unconfirmed(f"{url.rpartition('@')[2]}: {error}")  # Omit any password.
+        exit_unconfirmed(f"{url}: {error}")
 
 
 def exit_unconfirmed(reason: str) -> NoReturn:
@@ -79,6 +79,8 @@ if len(sys.argv) != 6:
     sys.exit(__doc__)
 url, key_file, to, amount, idempotency_key = sys.argv[1:]
 api = url.rstrip("/") + "/v1"
+if "@" in url:  # urllib would take the password for a port, and quote it in its error.
+    sys.exit("nothing was sent, because this example takes no password in URL; the SDK does")
 if not idempotency_key:  # An empty field means that there is no key, so every run would pay.
     sys.exit("nothing was sent, because IDEMPOTENCY_KEY must not be empty")
 if not amount.isdecimal():

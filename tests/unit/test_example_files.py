@@ -21,6 +21,7 @@ EXAMPLES: Final = Path(__file__).parents[2] / "examples"
         ("pay.py URL missing.pem TO 1 a", "nothing was sent.*missing.pem cannot be read"),
         ("pay.py URL quote.csv TO 1 a", "nothing was sent.*not an unencrypted PEM key"),
         ("pay.py URL encrypted.pem TO 1 a", "nothing was sent.*not an unencrypted PEM key"),
+        ("pay.py http://user:secret@node key.pem TO 1 a", "nothing was sent.*no password in URL"),
         ("payroll.py run missing.csv key.pem URL", "nothing was sent.*missing.csv"),
         ("payroll.py run empty.csv missing.pem URL", "nothing was sent.*missing.pem"),
         ("payroll.py run quote.csv key.pem URL", "nothing was sent.*not a CSV file"),

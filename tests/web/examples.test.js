@@ -59,6 +59,13 @@ for (const [name, [program, ...args]] of Object.entries(PROGRAMS)) {
     assert.doesNotMatch(stderr, /secret/);
   });
 
+  test(`the ${name} example does not quote the password of a malformed URL`, () => {
+    const all = [...args, url.replace("://", "://user:secret/x@"), keyFile, bob, "1", "unused"];
+    const { status, stderr } = spawnSync(program, all, { encoding: "utf8" });
+    assert.equal(status, 1);
+    assert.doesNotMatch(stderr, /secret/);
+  });
+
   test(`the ${name} example names a key file that is missing or of another algorithm`, () => {
     const { privateKey } = generateKeyPairSync("ec", { namedCurve: "P-256" });
     const otherKeyFile = `${process.env.NETWORK}.p256.pem`;
