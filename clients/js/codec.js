@@ -57,7 +57,7 @@ export function validateKeys(value, names, path) {
 
 /**
  * Copy JSON data before a call first waits, because the caller may then reuse its objects. Unlike
- * `structuredClone`, this also copies a proxy. Other values are left for validation to reject.
+ * `structuredClone`, this also copies a proxy. An instance of a class is returned unchanged.
  */
 export function copyData(value) {
   if (Array.isArray(value)) return value.map(copyData);

@@ -288,7 +288,7 @@ async function* fetchBlocks(firstHeight, lastHeight, fetchBlock) {
  */
 export async function verifyBlock(block, chainId, fetchBlock) {
   const chain = unhex(chainId);
-  const ownBlock = copyData(block);
+  const ownBlock = copyData({ ...block });
   let header = await readBlockHeader(chain, ownBlock);
 
   const { certificate } = ownBlock;
