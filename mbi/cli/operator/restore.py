@@ -6,7 +6,8 @@ proof of the *head*, the snapshot's last block, and the other frames are checked
 The proof follows the validator set from the genesis through each *epoch*, a part of the chain with
 fixed validators. Former validators could use their old keys to forge such a proof. If the set has
 changed, the operator therefore supplies a *checkpoint*: the trusted hash of the block that opened
-an epoch. That epoch must be the one in which the set last changed, or a later one.
+an epoch. That epoch must be the one in which the set last changed, or a later one. The snapshot's
+state must not be from an earlier epoch than any checkpoint.
 
 The database is built in a *staging directory*, which is renamed when it is complete.
 """
@@ -51,11 +52,11 @@ class CheckpointRequired(UsageError):
 
 
 class SnapshotRejected(IntegrityViolation):
-    """The snapshot is forged, truncated or damaged."""
+    """The snapshot is forged, truncated, damaged, or older than a checkpoint."""
 
     code = "invalid_snapshot"
 
-    def __init__(self, cause: Exception, advice: str) -> None:
+    def __init__(self, cause: Exception | str, advice: str) -> None:
         super().__init__(f"the snapshot was rejected: {cause}. No database was created; {advice}")
 
 
@@ -178,7 +179,19 @@ def _verify_head(
         trusted = "genesis and checkpoints" if trusted_hashes else "genesis"
         advice = f"check your {trusted}, and then try a newer snapshot or another node"
         raise SnapshotRejected(error, advice) from error
-    return ProvenHead(genesis, proof)
+    head = ProvenHead(genesis, proof)
+    # A new proof can certify an old state, whose retired validators could then lead the node onto a
+    # fork (rule SN10). The header's epoch would not do, because a boundary block belongs to the
+    # epoch before the one that its state is in.
+    state_epoch = head.validators_record.epoch
+    checkpoint_epoch = max(trusted_hashes, default=0)
+    if state_epoch < checkpoint_epoch:
+        raise SnapshotRejected(
+            f"its state is from epoch {state_epoch}, "
+            f"before the checkpoint of epoch {checkpoint_epoch}",
+            "keep the checkpoint, and try a newer snapshot or another node",
+        )
+    return head
 
 
 def _print_result(

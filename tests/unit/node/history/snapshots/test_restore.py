@@ -369,6 +369,43 @@ def test_restore_needs_a_checkpoint_from_after_the_last_set_change(
     assert mbi_json(f"{command} {checkpoint(archive, 2)}", 2)["error"]["code"] == "store_exists"
 
 
+def snapshot_from_before_a_change(chain: Chain) -> bytes:
+    """Change the validators, and return the earlier state under a proof from the new epoch."""
+    with closing(Export(core_of(chain.records), Prover(chain.records))) as snapshot:
+        chain.change_validators(validator("gov-8"))
+        return b"".join(snapshot.parts(snapshot.proof() or b""))
+
+
+@pytest.mark.parametrize("override", ["", "--trust-validator-changes"])
+def test_a_state_from_before_the_latest_checkpoint_is_rejected(
+    home: Path, file: Path, override: str
+) -> None:
+    chain = Chain(make_genesis_with_everything())
+    chain.change_validators(without=["com-3"])
+    data = snapshot_from_before_a_change(chain)
+    file.write_bytes(data)
+    options = f"--home {home} {checkpoint(chain, 2)} {checkpoint(chain, 1)} {override}"
+    with serving(FakeNode()) as node:
+        node.documents["/v1/snapshot"] = http_response(200, "application/octet-stream", data)
+        for source in (file, node.url):
+            error = mbi_json(f"node restore {options} {source}", 5)["error"]
+            assert error["code"] == "invalid_snapshot"
+            assert "from epoch 1, before the checkpoint of epoch 2" in error["detail"]
+            assert names_in(home) == {"genesis.json"}
+
+
+def test_a_snapshot_of_the_boundary_block_fits_the_checkpoint_of_the_new_epoch(
+    home: Path, file: Path
+) -> None:
+    """An idle node serves this snapshot after a change. Its header is still in the old epoch."""
+    chain = Chain(make_genesis_with_everything())
+    chain.change_validators(without=["com-3"])
+    file.write_bytes(b"".join(export(chain.records)))
+    result = mbi_json(f"node restore --home {home} {file} {checkpoint(chain, 1)}")
+    assert chain.steps[result["height"]].block.header.epoch == 0
+    assert result["epoch"] == 1
+
+
 def test_the_override_warns_and_the_audit_knows_where_the_history_begins(
     home: Path, file: Path
 ) -> None:
