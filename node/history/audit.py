@@ -437,8 +437,7 @@ def _replay_store(
         _compare_chunks(store, outcome)
         on_block(head_height)
     _compare_derived_tables(store, replay.store)
-    all_scheduled_sets = list(chain.schedules(above=-1))
-    require_equal(all_scheduled_sets, replay.scheduled, "scheduled sets")
+    _compare_schedules(chain, replay)
     return replay.finish()
 
 
@@ -532,6 +531,22 @@ def _compare_chunks(store: KeyValueStore, outcome: BlockOutcome) -> None:
             f"balances or chunk digests of block {outcome.height}: "
             "the records differ from the result of the replay"
         )
+
+
+def _compare_schedules(chain: ChainStore, replay: Replay) -> None:
+    """Raise ``Mismatch`` if a stored scheduled set is wrong, or if a pending one is missing.
+
+    The sets that were due at the current epoch's base block may be missing. A node no longer reads
+    them, and a snapshot does not contain them.
+    """
+    base = chain.require_executed(replay.state.validators.opened_height).header
+    stored = dict(chain.schedules(above=-1))
+    expected = [
+        (height, members)
+        for height, members in replay.scheduled
+        if height in stored or height > base.executed_height
+    ]
+    require_equal(list(stored.items()), expected, "scheduled sets")
 
 
 def _compare_derived_tables(stored: KeyValueStore, replayed: KeyValueStore) -> None:

@@ -34,7 +34,7 @@ from storage.schema import (
 )
 from storage.totals import CURRENT
 from tests.support.chain import Chain, write_batch
-from tests.support.genesis import key_weight, make_network
+from tests.support.genesis import key_weight, make_network, validator
 
 
 def chain_in(home: Path) -> Chain:
@@ -241,7 +241,7 @@ def delete(table: Table[Any], index: int) -> Damage:
         (edit(STATE, lambda record: replace(record, value=b"changed")), "stored state"),
         (lambda _, batch: batch.put(RELATION_PREFIX + b"made up", b""), "stored holders"),
         (copy(SCHEDULES, 3), "scheduled sets"),
-        (delete(SCHEDULES, 0), "scheduled sets"),
+        (edit(SCHEDULES, lambda members: members[1:]), "scheduled sets"),
         (copy(CERTIFICATES, 1), "expected a finalization"),
         (edit(CERTIFICATES, lambda last: replace(last, value=NULL_VALUE)), "a finalization"),
     ],
@@ -254,3 +254,20 @@ def test_each_change_to_the_database_is_detected(
         damage(store, batch)
     with pytest.raises(Mismatch, match=reason):
         audit_home(home, lambda _head: None)
+
+
+@pytest.mark.parametrize("is_after_boundary", [False, True])
+def test_a_missing_schedule_is_detected_while_it_is_pending(
+    tmp_path: Path, is_after_boundary: bool
+) -> None:
+    """A set stays pending after a boundary block that did not take it into account yet."""
+    chain = chain_in(tmp_path / "home")
+    with closing(chain.store):
+        chain.schedule_set_change(without=["com-3"])
+        chain.schedule_set_change(validator("gov-8"))
+        while is_after_boundary and chain.epoch == 0:
+            chain.blocks(1)
+        with write_batch(chain.store) as batch:
+            delete(SCHEDULES, -1)(chain.store, batch)
+    with pytest.raises(Mismatch, match="scheduled sets"):
+        audit_home(tmp_path / "home", lambda _head: None)

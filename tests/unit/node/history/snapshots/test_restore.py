@@ -458,6 +458,18 @@ def test_a_change_of_parameters_alone_needs_no_checkpoint(home: Path, file: Path
     assert mbi_json(f"node restore --home {home} {file}")["epoch"] == 1
 
 
+def test_a_young_chain_with_changes_passes_the_audit_after_a_restore(
+    home: Path, file: Path
+) -> None:
+    chain = Chain(make_genesis_with_everything())
+    chain.change_validators(without=["com-3"])
+    chain.change_validators(validator("gov-8"))
+    file.write_bytes(b"".join(export(chain.records)))
+    mbi(f"node restore --home {home} {file} {checkpoint(chain, 2)}")
+    report = mbi_json(f"audit verify {home}")
+    assert (report["replayed"], report["epoch"]) == (True, 2)
+
+
 def test_a_rejected_snapshot_leaves_nothing_behind(home: Path, file: Path) -> None:
     data = file.read_bytes()
     foreign = Chain(replace(make_genesis_with_everything(), network="another"))
