@@ -7,7 +7,7 @@ import threading
 import time
 from collections import defaultdict
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 from urllib.parse import parse_qsl, unquote
@@ -81,6 +81,11 @@ def serving(node: FakeNode) -> Iterator[FakeNode]:
     """Serve the fake node on a free loopback port in a background thread."""
 
     class Handler(BaseHTTPRequestHandler):
+        def handle(self) -> None:
+            # A client may hang up early. The traceback would land in a later command's stderr.
+            with suppress(ConnectionError):
+                super().handle()
+
         def do_GET(self) -> None:
             body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
             response = node.respond(self.path, body)
