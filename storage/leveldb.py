@@ -10,6 +10,7 @@ recover.
 
 from __future__ import annotations
 
+import fcntl
 import os
 import re
 import secrets
@@ -351,6 +352,25 @@ def lower_compaction_priority() -> None:
     thread = Thread(target=compact_empty_database)
     thread.start()
     thread.join()
+
+
+def is_in_use(path: Path) -> bool:
+    """Return whether another process has the database in a directory open.
+
+    The database may be missing or damaged. This process must not have it open, because closing any
+    descriptor of the file ``LOCK`` releases all the locks that the process holds on it.
+
+    Raises:
+        OSError: The lock cannot be tested, for example because of missing permissions.
+    """
+    try:
+        with (path / "LOCK").open("rb") as lock:
+            fcntl.lockf(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)  # LevelDB holds an exclusive lock.
+    except FileNotFoundError:
+        return False
+    except BlockingIOError:
+        return True
+    return False
 
 
 def missing_database_error(path: Path, reason: str) -> OpenError:
