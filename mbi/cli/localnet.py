@@ -63,6 +63,7 @@ from mbi.localnet.network import (
     lock_directory,
     plan_nodes,
     require_free_ports,
+    require_listed_http_ports,
 )
 from mbi.sdk.client import Client
 from mbi.sdk.keys import DEV_DIRECTORY_PREFIX, Key
@@ -516,6 +517,7 @@ def node_add(session: Session, name: str, network: LocalNetwork) -> None:
 def _start_nodes(session: Session, nodes: Sequence[NodeEntry]) -> None:
     """Resume the nodes that are paused, and start those that have no process."""
     _warn_of_ignored_variables(session.output)
+    require_listed_http_ports(nodes)
     stopped = [node for node in nodes if not processes.process_of(node)]
     require_free_ports(stopped)
     for node in nodes:

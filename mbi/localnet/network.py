@@ -35,6 +35,8 @@ from msgspec.structs import replace
 from ledger.validators import chamber_quorum_size, quorum_size
 from mbi.errors import UsageError, command_line
 from node import PACKAGE
+from node.errors import ConfigError
+from node.home.config import load_config
 
 ChamberName = Literal["government", "commercial"]
 
@@ -271,6 +273,22 @@ def chamber_size_advice(government: int, commercial: int) -> str | None:
         f"in production, give each chamber an odd number of validators ({', '.join(even)}), "
         "so that even a fully malicious chamber cannot fork the chain"
     )
+
+
+def require_listed_http_ports(nodes: Iterable[NodeEntry]) -> None:
+    """Raise :class:`UsageError` if a node would not listen on its port in ``network.json``."""
+    for node in nodes:
+        try:
+            configured_port = load_config(node.home_path, environment={}).http.port
+        except ConfigError:
+            continue  # The node reports an invalid configuration when it starts.
+        _, listed_port = node.ports
+        if configured_port != listed_port:
+            raise UsageError(
+                f"config.toml and {NETWORK_FILE} disagree about the HTTP port of {node.name}: "
+                f"{configured_port} and {listed_port}; set http.port to {listed_port} in "
+                f"{node.home_path / 'config.toml'}, or change the node's URL in {NETWORK_FILE} too"
+            )
 
 
 def taken_ports(nodes: Iterable[NodeEntry]) -> list[int]:
