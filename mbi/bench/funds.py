@@ -7,12 +7,14 @@ never stored, so their test money is lost after the run.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from decimal import Decimal
 from typing import Final
 
 from ledger.transaction import OPERATIONS_MAX
+from ledger.values import units_text
 from mbi import ops
 from mbi.bench.target import Target
-from mbi.errors import OperationFailed, TransactionError
+from mbi.errors import OperationFailed, TransactionError, UsageError
 from mbi.sdk.client import Account
 from mbi.sdk.keys import Key
 from mbi.sdk.requests import Request
@@ -33,8 +35,10 @@ def fund_accounts(
         balance: The minor units that each account receives.
 
     Raises:
+        UsageError: The asset does not exist, or the funder has too little of it. Nothing was sent.
         MbiError: Not all accounts were funded.
     """
+    _require_balance(target, funder, len(keys) * balance)
     organisation = target.client.get(f"/v1/accounts/{funder.address}")["account"]["organisation"]
     amount = ops.MinorUnits(balance)
     for start in range(0, len(keys), ACCOUNTS_PER_ROUND):
@@ -50,6 +54,18 @@ def fund_accounts(
             transfer = ops.Transfer(to=key.address, asset=target.asset, amount=amount)
             operations += [registration, transfer]
         _send(funder, operations)
+
+
+def _require_balance(target: Target, funder: Account, minor_units: int) -> None:
+    """Check the funder's balance first, because partial funding would lose its money in vain."""
+    available = target.client.balance(funder.address, target.asset)
+    decimals = target.client.get(f"/v1/assets/{target.asset}")["asset"]["decimals"]
+    needed = Decimal(units_text(minor_units, decimals))
+    if available < needed:
+        raise UsageError(
+            f"this run needs {needed:f} {target.asset}, but the --funder has {available:f}; "
+            "give it more, or choose a smaller load with --rate, --duration and --accounts"
+        )
 
 
 def _send(funder: Account, operations: Sequence[ops.Operation]) -> None:
