@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import tempfile
 import time
@@ -26,6 +27,9 @@ START_S_PER_NODE: Final = 3.0
 CLIENT_TIMEOUT_S: Final = 60.0
 ROUND_TRIP_SAMPLES: Final = 3
 """Number of requests that measure a round trip. The first one also opens the connection."""
+
+_LIST_SEPARATOR: Final = re.compile(r",(\s*\w+://|[^@]*$)")
+"""A comma that cannot be part of a password, because a scheme follows it or no @ does."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +85,8 @@ def query_target(url_texts: Sequence[str], asset: str) -> Target:
         UsageError: A URL is malformed or repeated, the nodes belong to different networks, or
             the network is not a development network.
     """
+    if any(_LIST_SEPARATOR.search(text) for text in url_texts):
+        raise UsageError("--url takes one URL, not a list with commas; repeat --url for each node")
     urls = tuple(map(parse_node_url, url_texts))
     if len({url.base for url in urls}) < len(urls):
         raise UsageError("the same --url was given twice; name each node once")
