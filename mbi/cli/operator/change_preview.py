@@ -138,15 +138,18 @@ def _add_validators(
 ) -> None:
     before = {item.name: describe_validator(item) for item in current}
     after = {item.name: describe_validator(item) for item in proposed}
-    for name in sorted(before.keys() | after.keys()):
+    names = before.keys() | after.keys()
+    unchanged = {name for name in names if before.get(name) == after.get(name)}
+    for name in sorted(unchanged):
+        preview.add(f"Validator {name} is unchanged", after[name])
+    # The differences come last, so that they are still on the screen when the operator confirms.
+    for name in sorted(names - unchanged):
         if name not in before:
             preview.add(f"Validator {name} joins", after[name])
         elif name not in after:
             preview.add(f"Validator {name} leaves", before[name])
-        elif before[name] != after[name]:
-            preview.add(f"Validator {name} changes", _compare(before[name], after[name]))
         else:
-            preview.add(f"Validator {name} is unchanged", after[name])
+            preview.add(f"Validator {name} changes", _compare(before[name], after[name]))
     preview.add("Validator set", _compare(_describe_set(current), _describe_set(proposed)))
     if before == after:
         preview.warnings.append("the proposed validator set is the same as the current one")
