@@ -78,7 +78,8 @@ class Key(SigningKey):
     def save(self, path: str | os.PathLike[str], passphrase: str | bytes | None = None) -> None:
         """Write the key to a new file with mode 0600, encrypted if there is a passphrase.
 
-        A passphrase that is text is encoded as UTF-8.
+        A passphrase that is text is encoded as UTF-8. For a random passphrase, use
+        ``secrets.token_urlsafe()``, because random bytes often contain a line break.
 
         Raises:
             UsageError: The file exists or cannot be created, the passphrase is empty or contains a
