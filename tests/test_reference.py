@@ -14,6 +14,8 @@ import pytest
 
 import node.http.server  # noqa: F401 - registers the routes
 from mbi.cli import cli
+from mbi.results import OPENING_EVENTS
+from mbi.sdk.streams import GIVER_FIELDS
 from node.home.config import NodeConfig
 from node.http.routing import ROUTES
 from tests.support.node import metrics_page
@@ -144,6 +146,14 @@ def test_operating_guide_lists_exactly_the_settings_that_exist() -> None:
     sections = ((name, type(getattr(NodeConfig(), name))) for name in NodeConfig.__struct_fields__)
     settings = {f"{name}.{key}" for name, kind in sections for key in kind.__struct_fields__}
     assert set(re.findall(r"`([\w.]+)`", " ".join(rows))) == settings
+
+
+def test_api_guide_receives_payments_by_the_rule_of_the_sdk() -> None:
+    guide = (DOCS / "api.md").read_text()
+    section = guide.partition("## Receiving payments\n")[2].partition("\n## ")[0]
+    rows = re.findall(r"^\| `(\w+)` \| (?:`(\w+)` )?\|", section, re.MULTILINE)
+    assert {event: payer or None for event, payer in rows} == GIVER_FIELDS
+    assert all(f"`{event}`" in section for event in OPENING_EVENTS)
 
 
 def _shell_blocks() -> Iterator[tuple[str, str]]:
