@@ -1,7 +1,8 @@
-// Tests the /developers page: its programs are run exactly as the page shows them.
+// Tests the /developers page. Its programs, and the payment in the API reference, are run exactly
+// as they are shown.
 import assert from "node:assert/strict";
 import { execSync } from "node:child_process";
-import { mkdtempSync, readdirSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { after, test } from "node:test";
 import { Client, newKey } from "../../clients/js/mbi.js";
@@ -43,6 +44,22 @@ for (const [language, { file, command }] of Object.entries(PROGRAMS)) {
     );
   });
 }
+
+test("the JavaScript payment of the API reference pays once when it is run twice", async () => {
+  const [, program] = readFileSync("../../docs/api-reference.md", "utf8").match(/```js\n(.*?)```/s);
+  const { file, command } = PROGRAMS.JavaScript;
+  const cwd = mkdtempSync(join(dirname(process.env.NETWORK), "snippet-"));
+  writeFileSync(join(cwd, file), program);
+  const { nodes } = JSON.parse(readFileSync(process.env.NETWORK));
+  const env = { ...process.env, MBI_NODE: nodeUrl, MBI_KEYS: `${nodes[0].home}/../../accounts` };
+  const [first, second] = [1, 2].map(() => execSync(command, { cwd, env, encoding: "utf8" }));
+
+  const [id] = first.match(/\b[0-9a-f]{64}\b/);
+  const { status, operations } = await client.request(`/v1/transactions/${id}`);
+  const [{ to, amount }] = operations;
+  assert.deepEqual([status, to, amount], ["finalized", accounts[1].address, "1250"]);
+  assert.match(second, new RegExp(`${id}.*replayed: true`, "s"));
+});
 
 test("the curl example can be pasted twice, and writes nothing to the user's folder", async () => {
   await page.getByRole("button", { name: "curl", exact: true }).click();
