@@ -82,7 +82,7 @@ class Outcome(ResponseModel):
     node may have it, so do not sign the request again."""
     code: str | None = None
     """The error code if the transaction is a duplicate, failed, expired or was rejected.
-    `/problems/CODE` explains each code."""
+    `/v1/problems/CODE` explains each code in JSON, and `/problems/CODE` in a browser."""
     detail: str | None = None
     """An explanation of the error. For a pending transaction, the reason why the network is not
     finalizing transactions, if there is one."""

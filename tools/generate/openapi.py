@@ -71,8 +71,9 @@ API_DESCRIPTION: Final = (
     "Consensus proceeds in *views*, in each of which one validator may propose a block. Blocks are "
     "executed after they become final, so a later block *certifies* the result by including the "
     "state root in its header.\n\n"
-    "Errors are problem documents (RFC 9457) with a stable `code`, which `/problems/CODE` "
-    "explains. Paginated lists take the parameters `limit`, `cursor` and `order`.\n\n"
+    "Errors are problem documents (RFC 9457) with a stable `code`, which `/v1/problems/CODE` "
+    "explains in JSON, and `/problems/CODE` in a browser. Paginated lists take the parameters "
+    "`limit`, `cursor` and `order`.\n\n"
     "A transaction is executed at most once, so it is always safe to submit the same bytes again. "
     "Clients should ignore response fields that they do not know."
 )
@@ -107,8 +108,8 @@ PAGE_PARAMETERS: Final = {
         "`min_height` must be the same as for that page."
     ),
     "order": (
-        "`asc` or `desc`. By default, blocks and transactions are listed newest first, and other "
-        "records in ascending order."
+        "`asc` or `desc`. By default, blocks, transactions, the log of orders and the lines of a "
+        "statement are listed newest first, and other records in ascending order of their keys."
     ),
 }
 """The query parameters of every paginated route, with their descriptions."""
