@@ -57,7 +57,7 @@ def fund_accounts(
 
 
 def _require_balance(target: Target, funder: Account, minor_units: int) -> None:
-    """Check the funder's balance first, because partial funding would lose its money in vain."""
+    """Check the funder's balance first, because the money of a partial funding is lost."""
     available = target.client.balance(funder.address, target.asset)
     decimals = target.client.get(f"/v1/assets/{target.asset}")["asset"]["decimals"]
     needed = Decimal(units_text(minor_units, decimals))
