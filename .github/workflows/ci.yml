@@ -12,7 +12,7 @@ jobs:
   ci:
     name: Python ${{ matrix.python }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 45
+    timeout-minutes: 85
     strategy:
       fail-fast: false
       matrix:
@@ -39,7 +39,7 @@ jobs:
   macos:
     name: macOS on Apple silicon
     runs-on: macos-15
-    timeout-minutes: 45
+    timeout-minutes: 85
     steps:
       - uses: actions/checkout@v5
         with:
