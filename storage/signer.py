@@ -88,6 +88,8 @@ class DatabaseIdentity(Struct, array_like=True, frozen=True):
     """Number of node starts plus number of batches with this validator's votes."""
     kept_marker: Marker | None = None
     """The marker of a previous database, which stays in place until this one's first vote."""
+    is_recovering: bool = False
+    """Whether the database has entered quarantine, and has stored no vote since."""
 
 
 class _SchemaOnly(Struct, array_like=True, frozen=True):
@@ -113,6 +115,11 @@ class SignerSession:
         self.quarantine_reason = quarantine_reason
         """The reason why the node started in quarantine, or None if it did not."""
 
+    @property
+    def is_recovering(self) -> bool:
+        """Whether the database has entered quarantine, and has stored no vote since."""
+        return self._identity.is_recovering
+
     def count_signing_write(self, batch: Batch) -> Callable[[], None]:
         """Add the incremented count to a batch that contains this validator's votes.
 
@@ -128,7 +135,7 @@ class SignerSession:
             # The previous database must stop matching before this one stores a vote, because a
             # stored vote is sent again after any restart.
             write_marker(self._marker_path, self._identity)
-        self._identity = _count_signing_write(batch, self._identity)
+        self._identity = _count_signing_write(batch, replace(self._identity, is_recovering=False))
         return partial(write_marker, self._marker_path, self._identity)
 
 
@@ -271,6 +278,7 @@ def initialize_store(
         chain_id=chain_id,
         store_id=_new_store_id(),
         signing_writes=0,
+        is_recovering=rejoin,
     )
     batch = store.batch()
     batch.put(IDENTITY_KEY, encode(identity))
@@ -318,7 +326,7 @@ def begin_session(store: KeyValueStore, marker_path: Path, chain_id: Digest) -> 
     elif not is_marker_kept:
         if store.get(QUARANTINE_KEY) is None:
             batch.put(QUARANTINE_KEY, reason.encode())
-        identity = replace(identity, store_id=_new_store_id())
+        identity = replace(identity, store_id=_new_store_id(), is_recovering=True)
         if marker is not None and marker.signing_writes >= identity.signing_writes:
             is_marker_kept = True
             # The count continues, so that a more recent database always has the higher count.

@@ -308,8 +308,9 @@ class OpenHome(Database):
             has_node_key = bytes(member.node_key) == self.node_id
             # A node in quarantine may still be replaying the chain from the genesis. Its validator
             # set is then an old one, and may list a consensus key that the node has since replaced.
+            # The quarantine can also end without the key, and the node must still start then.
             is_in_quarantine = self.session.quarantine_reason is not None
-            if is_in_quarantine and not has_consensus_key:
+            if (is_in_quarantine or self.session.is_recovering) and not has_consensus_key:
                 continue
             if has_consensus_key != has_node_key:
                 raise HomeError(

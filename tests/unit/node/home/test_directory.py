@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
+from consensus.ports import Persist
 from ledger.block_rules import EXPIRY_PERIOD_MS
 from ledger.crypto import SigningKey, sha256, verify
 from ledger.genesis import genesis_json
@@ -19,6 +21,7 @@ from node.errors import HomeError
 from node.home.config import load_config
 from node.home.directory import (
     DATA,
+    MARKER,
     NEXT_VALIDATOR_KEY,
     VALIDATOR_KEY,
     Database,
@@ -27,8 +30,9 @@ from node.home.directory import (
     read_genesis,
 )
 from node.home.keyfiles import write_key
-from tests.support.chain import Chain
+from tests.support.chain import Chain, write_batch
 from tests.support.node import make_homes
+from tests.unit.storage.builders import make_round, no_block
 
 NEW = SigningKey(sha256(b"new"))
 
@@ -88,6 +92,31 @@ def test_a_rejoining_node_does_not_need_the_consensus_keys_of_old_epochs(tmp_pat
     open_home(one).store.close()
     with pytest.raises(HomeError):
         open_home(other)
+
+
+@pytest.mark.parametrize("has_lost_database", [True, False], ids=["database", "marker"])
+def test_a_recovering_node_starts_without_its_consensus_key_until_it_has_voted(
+    tmp_path: Path, has_lost_database: bool
+) -> None:
+    """Such a node learns its sign floor, which ends the quarantine in its database."""
+    path, _ = make_homes(tmp_path, 2)
+    open_home(path).store.close()
+    if has_lost_database:
+        shutil.rmtree(path / DATA)
+        init_home(path, rejoin=True)
+    else:
+        (path / MARKER).unlink()
+    (path / VALIDATOR_KEY).unlink()
+    home = open_home(path)
+    with closing(home.store), write_batch(home.store) as batch:
+        home.votes.persist(batch, Persist(sign_floor=make_round(5)), no_block)
+
+    home = open_home(path)
+    assert home.session.quarantine_reason is None
+    with closing(home.store), write_batch(home.store) as batch:
+        home.count_signing_write(batch)
+    with pytest.raises(HomeError, match="do not belong to one validator"):
+        open_home(path)
 
 
 @pytest.mark.parametrize("later_ms", [0, 1, EXPIRY_PERIOD_MS - 1, EXPIRY_PERIOD_MS])
