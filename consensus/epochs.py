@@ -18,8 +18,8 @@ The replica implements these rules of protocol sections 8.12 and 8.13:
 * EP7  A message of a later epoch cannot be verified, because the validator set is not known yet.
        Tell the engine that the peer is ahead. If the message belongs to the next epoch, also buffer
        it, up to a limit per peer.
-* EP8  A validator that may have lost votes is in *quarantine* and does not vote (rule RS2). A
-       quarantine that has not ended continues in the next epoch.
+* EP8  A node that may have lost votes is in *quarantine* and does not vote (rule RS2). If it has
+       not learned its sign floor, the quarantine continues in the next epoch.
 
 An engine that has halted because it detected a safety violation (rule HA1) is never replaced.
 """
@@ -129,8 +129,6 @@ class Replica:
         self._engine = Engine(config, restored)
         self._nonce = restored.nonce
         """The value of ``Restored.nonce`` at startup, which every later engine reuses."""
-        self._may_have_lost_votes = restored.quarantined
-        """Whether this node's record of its votes was incomplete when the current engine began."""
         self._peers: Final[dict[PeerId, _PeerState]] = {}
         self._last_work_report: WorkChanged | None = None
         self._closing_certificates: Final[dict[Epoch, Certificate]] = {}
@@ -195,6 +193,11 @@ class Replica:
         return self._engine.view
 
     @property
+    def is_sign_floor_known(self) -> bool:
+        """Whether this node could vote in the next epoch without first asking a quorum (EP8)."""
+        return self._engine.quarantine is None
+
+    @property
     def tip(self) -> Digest:
         """The hash of the highest notarized or finalized block, which is the likely next parent."""
         return self._engine.tip
@@ -257,16 +260,8 @@ class Replica:
             return []
         effects: list[Effect] = [CancelTimer(timer) for timer in old_status.timers]
 
-        # An observer may have lost votes from an earlier time as a validator. Only a validator's
-        # engine can go through quarantine, so the quarantine is deferred until the node becomes a
-        # validator again.
-        was_observer = self._config.own_index is None
-        is_quarantine_deferred = was_observer and self._may_have_lost_votes
-        is_quarantine_unfinished = self._engine.quarantine is not None
-        self._may_have_lost_votes = (
-            event.restored.quarantined or is_quarantine_unfinished or is_quarantine_deferred
-        )
-        restored = replace(event.restored, quarantined=self._may_have_lost_votes, nonce=self._nonce)
+        is_quarantined = event.restored.quarantined or not self.is_sign_floor_known
+        restored = replace(event.restored, quarantined=is_quarantined, nonce=self._nonce)
         self._config = event.config
         self._engine = Engine(event.config, restored)
         self._add_closing_certificate(event.closing_certificate)

@@ -16,8 +16,8 @@ Modules:
 * ``hardware`` simulates time, links and disks, and ``faults`` decides when they fail.
 * ``leaders`` makes a validator slow, distant or otherwise a bad leader while it stays connected.
 * ``byzantine``, ``puppets`` and ``forgery`` implement the Byzantine validators.
-* ``test_scenarios``, ``test_stalling`` and ``test_catching_up`` script situations that random runs
-  rarely reach.
+* ``test_scenarios``, ``test_stalling``, ``test_catching_up`` and ``test_joiners`` script situations
+  that random runs rarely reach.
 * ``mutants`` injects known bugs, to confirm that the simulator detects them.
 
 The simulator does not cover asyncio tasks, threads, TLS, LevelDB or HTTP.

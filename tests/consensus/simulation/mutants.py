@@ -37,7 +37,7 @@ from node.sync import fetches
 from node.sync.fetches import BadResponse, ChainFetch, Fetch, FetchedBlock
 from p2p.messages import BLOCK_WIRE_BYTES_MAX, Response
 from storage.chain import ChainStore
-from tests.consensus.simulation import process
+from tests.consensus.simulation import process, test_joiners
 from tests.consensus.simulation import test_scenarios as scenarios
 from tests.consensus.simulation.checker import Violation
 from tests.consensus.simulation.options import Options, expand
@@ -95,6 +95,14 @@ def report_once(self: Quarantine, index: int, view: View) -> View:
     """The first status response ends a quarantine."""
     report(self, index, view)
     return type(view)(self._highest_view + 1)
+
+
+may_epoch_have_ended = Engine._may_epoch_have_ended
+
+
+def may_epoch_have_ended_for_validator(self: Engine) -> bool:
+    """An observer learns its sign floor without checking for a boundary block."""
+    return self.config.own_index is not None and may_epoch_have_ended(self)
 
 
 # --- Quorums and certificates ---------------------------------------------------------------------
@@ -266,6 +274,11 @@ MUTANTS: Final = (
         "quarantine ends after one response",
         (Quarantine, "report", report_once),
         scenario=scenarios.test_quarantine_lasts_until_a_quorum_has_answered,
+    ),
+    Mutant(
+        "observer ignores a boundary block",
+        (Engine, "_may_epoch_have_ended", may_epoch_have_ended_for_validator),
+        scenario=test_joiners.test_a_joiner_does_not_vote_twice_if_only_it_had_opened_the_new_epoch,
     ),
     Mutant(
         "quorum of at least two thirds",

@@ -107,9 +107,9 @@ class Options:
     chamber_stops: str = ""
     """The chamber ("g" or "c") whose nodes all stop for a while, or an empty string for neither."""
     disk_loss: str = ""
-    """Name of the validator whose disk may be wiped or restored from an old image, if any."""
+    """Name of the validator or joiner whose disk may be wiped or reset to an old image, if any."""
     disk_damage: bool = False
-    """Whether bits also flip on the disk of the validator named in ``disk_loss``."""
+    """Whether bits also flip on the disk of the node named in ``disk_loss``."""
     disk_slow_ms: int = 0
     """Maximum duration of a disk sync."""
     sync_errors: bool = False
@@ -155,9 +155,11 @@ def expand(seed: int) -> Options:
     random = Random(seed * 2 + 1)
     options = _draw_options(seed, random)
     is_large = options.government + options.commercial >= LARGE_NETWORK_SIZE
-    if seed % LONG_RUN_EVERY or is_large or options.whole_chamber:
-        return options
-    return _make_long(options, random)
+    if not (seed % LONG_RUN_EVERY or is_large or options.whole_chamber):
+        options = _make_long(options, random)
+    if options.joiners and not options.disk_loss and random.random() < 0.4:
+        options = replace(options, disk_loss=random.choice(options.joiners))
+    return options
 
 
 def _make_long(options: Options, random: Random) -> Options:
