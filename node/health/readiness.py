@@ -28,8 +28,8 @@ from msgspec import Struct
 
 from consensus.epochs import Replica
 from consensus.ports import EngineStatus, PeerId
-from ledger.validators import mask_of, quorum_size
-from ledger.values import Height
+from ledger.validators import VALIDATORS_MAX, mask_of, quorum_size
+from ledger.values import Height, PublicKey
 from node.blocks.validation import TIME_AHEAD_MS_MAX
 from node.core.shared import Core
 from node.core.threads import Writer
@@ -113,6 +113,8 @@ class Health(NamedTuple):
     read_checks: tuple[Check, ...]
     """The checks of ``/readyz/reads``, which decide only whether the node's data is current."""
     voters: Voters
+    can_vote: bool
+    """Whether this node is able to vote or, on an observer, could vote at once as a validator."""
     network_height: Height
     """The height of the chain, as far as this node has evidence for it."""
     clock_offset_ms: int
@@ -221,7 +223,9 @@ class Readiness:
         quarantine = _check_not_quarantined(status.quarantined)
         votes_in_time = clock_offset_ms >= -VOTER_CLOCK_LAG_MS_MAX
         is_able_to_vote = all(check.ok for check in (running, disk, synced, key, quarantine))
-        voters = self._tracker.voters(status, sources, can_vote=is_able_to_vote and votes_in_time)
+        # An observer is ready without a sign floor, but would be quarantined as a validator (EP8).
+        can_vote = is_able_to_vote and votes_in_time and self._replica.is_sign_floor_known
+        voters = self._tracker.voters(status, sources, can_vote=can_vote)
         peers = self._check_peers(voters, grace_s=0)
         quorum = _check_quorum(voters)
         progress = self._check_progress(upstream)
@@ -257,6 +261,7 @@ class Readiness:
             checks=checks,
             read_checks=read_checks,
             voters=voters,
+            can_vote=can_vote and not voters.is_cut_off,
             network_height=network_height,
             clock_offset_ms=clock_offset_ms,
             can_assess_network=can_assess_network,
@@ -307,14 +312,17 @@ class Readiness:
         offset_ms = round(health.clock_offset_ms, -2)  # To the nearest 100 ms.
         # A validator that is cut off may be far behind without knowing it, so it does not report
         # itself as voting.
-        voting = 0 if voters.is_cut_off else voters.voting
+        voting = () if voters.is_cut_off else voters.node_keys(voters.voting)
+        is_observer = voters.own_index is None
+        if is_observer and health.can_vote and len(voting) < VALIDATORS_MAX:
+            voting += (PublicKey(self._network.node_id),)
         # If it has been cut off ever since it started, it also reports no path to the validators,
         # so that observers do not use it as a source.
         has_had_contact = self._last_contact_s is not None
         return HealthReport(
             hops=voters.hops if has_had_contact else None,
             connected=voters.node_keys(voters.connected),
-            voting=voters.node_keys(voting),
+            voting=voting,
             blocks_behind=min(behind, REPORTED_NUMBER_MAX) if behind > BLOCKS_BEHIND_MAX else 0,
             clock_offset_ms=max(-REPORTED_NUMBER_MAX, min(offset_ms, REPORTED_NUMBER_MAX)),
             is_stalled=any(check.state == "stalled" for check in health.checks),

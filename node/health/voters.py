@@ -132,6 +132,11 @@ class VoterTracker:
         """Store the latest report of a peer."""
         self._reports[peer] = report
 
+    def claims_to_vote(self, peer: PeerId) -> bool:
+        """Return whether a peer reports that it can vote, or could at once as a validator."""
+        report = self._reports.get(peer)
+        return report is not None and PublicKey(peer) in report.voting
+
     def has_pruned(self, peer: PeerId, height: int) -> bool:
         """Return whether a peer reports that it no longer has the block at a height."""
         report = self._reports.get(peer)
@@ -217,9 +222,7 @@ class VoterTracker:
     def _peers_not_voting(self) -> Iterable[PeerId]:
         """Yield the peers that have not said that they vote, or whose votes do not arrive."""
         for peer in self._network.connected():
-            report = self._reports.get(peer)
-            claims_to_vote = report is not None and PublicKey(peer) in report.voting
-            if not claims_to_vote or self._missed_periods[peer] > MISSED_PERIODS_MAX:
+            if not self.claims_to_vote(peer) or self._missed_periods[peer] > MISSED_PERIODS_MAX:
                 yield peer
 
 

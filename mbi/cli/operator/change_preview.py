@@ -91,15 +91,16 @@ def parameter_dangers(change: Change) -> list[str]:
     return dangers
 
 
-def quorum_dangers(client: Client, consensus: Json, change: Change) -> list[str]:
-    """Report a danger if the online validators would no longer be a quorum after the change.
+def quorum_dangers(preview: Preview, client: Client, change: Change) -> list[str]:
+    """Report a danger if the nodes that could vote at once are no quorum of the new set.
 
-    A joining validator must sign the change, but its signature shows only that its key exists. This
-    function checks that enough of the new set's nodes are also running.
+    A joining validator must sign the change, but its signature shows only that its key exists. Its
+    node may be stopped, behind or halted, or may lack the sign floor that only a quorum can give it
+    (protocol section 8.12). In the last case, the chain could stop permanently.
 
     Args:
-        client: The node whose connections show which nodes are online.
-        consensus: That node's response from ``/v1/consensus``.
+        preview: The preview, which gets a warning if the node has too few peers to tell.
+        client: The node to ask about itself and its peers.
         change: The change.
 
     Returns:
@@ -107,24 +108,31 @@ def quorum_dangers(client: Client, consensus: Json, change: Change) -> list[str]
     """
     if not isinstance(change, SetValidators):
         return []
-    online = {peer["node_id"] for peer in client.get("/v1/peers")["items"] if peer["connected"]}
-    online.add(client.get("/v1/status")["node_id"])
-    # A node that is not connected to a quorum of the current set, such as an observer with a single
-    # peer, has too few connections to tell which nodes are online. No danger is reported then.
-    sees_quorum_now = _is_quorum(current_validators(consensus), online)
-    if not sees_quorum_now or _is_quorum(change.validators, online):
+    peers = [peer for peer in client.get("/v1/peers")["items"] if peer["connected"]]
+    nodes = [client.get("/v1/status"), *peers]
+    online_ids = {node["node_id"] for node in nodes}
+    if not _is_quorum(current_validators(client.get("/v1/consensus")), online_ids):
+        preview.warnings.append(
+            f"cannot tell whether the new set would have a quorum, because {client.url} is "
+            "connected to too few of the current validators; ask a validator with --node URL"
+        )
         return []
-    offline = sorted(item.name for item in change.validators if item.node_key.hex() not in online)
+    able_ids = {node["node_id"] for node in nodes if node["can_vote"]}
+    if _is_quorum(change.validators, able_ids):
+        return []
+    unable = sorted(item.name for item in change.validators if item.node_key.hex() not in able_ids)
     return [
-        f"the new set would have no quorum, because {client.url} is not connected to "
-        f"{', '.join(offline)}; start these nodes and add them with `mbi node peers` first"
+        "the new set would have no quorum, and the stop could be permanent. As far as "
+        f"{client.url} can see, these nodes could not vote at once: {', '.join(unable)}. Start "
+        "them, make them peers of all validators with `mbi node peers`, and let them catch up. "
+        "Then ask a validator again"
     ]
 
 
-def _is_quorum(members: Sequence[Validator], online_ids: Collection[str]) -> bool:
-    """Return whether the online validators are a quorum of ``members``. Node ids are in hex."""
+def _is_quorum(members: Sequence[Validator], node_ids: Collection[str]) -> bool:
+    """Return whether the validators with these node ids, in hex, are a quorum of ``members``."""
     validators = ValidatorSet(members)
-    indices = (index for index, item in enumerate(validators) if item.node_key.hex() in online_ids)
+    indices = (index for index, item in enumerate(validators) if item.node_key.hex() in node_ids)
     return validators.has_quorum(mask_of(indices))
 
 

@@ -178,10 +178,9 @@ def propose(session: Session, /, file: Path, allow_unsafe: bool, **options: Any)
     preview = _preview(client, file, content)
     if pending is not None and pending.signatures:
         preview.warnings.append(f"the {len(pending.signatures)} earlier approvals are discarded")
-    # Whether the new validators are online is checked later, by `approve` and `submit`.
-    _show_and_require_safe(
-        session, preview, parameter_dangers(content.change), allow_unsafe=allow_unsafe
-    )
+    # Whether the new validators could vote is checked later, by `approve` and `submit`.
+    dangers = parameter_dangers(content.change)
+    _show_and_require_safe(session, preview, content.change, dangers, allow_unsafe=allow_unsafe)
     write_change_file(file, content)
     _print_result(session, file, content, preview)
 
@@ -194,7 +193,8 @@ def show(session: Session, file: Path) -> None:
     require_current(session)
     client = session.client()
     preview = _preview(client, file, content)
-    preview.warnings += _dangers(client, content)
+    dangers = _dangers(preview, client, content.change)
+    preview.warnings += dangers
     session.output.document(_to_document(file, content, preview))
     for text, style in preview.lines():
         session.output.text(text, style)
@@ -226,8 +226,9 @@ def approve_change(session: Session, file: Path, home: Path, allow_unsafe: bool,
     warn_if_stale(session)
     client = session.client()
     preview = _preview(client, file, content)
-    dangers = _dangers(client, content) + _own_key_dangers(content.change, home, keys)
-    _show_and_require_safe(session, preview, dangers, allow_unsafe=allow_unsafe)
+    dangers = _own_key_dangers(content.change, home, keys)
+    dangers += _dangers(preview, client, content.change)
+    _show_and_require_safe(session, preview, content.change, dangers, allow_unsafe=allow_unsafe)
     names_by_key = _names_by_key(client, content)
     # During a key rotation the home has two consensus keys, and both may have to sign.
     signing_keys = [key for key in keys if key.public_key in names_by_key]
@@ -290,7 +291,8 @@ def submit(session: Session, /, file: Path, allow_unsafe: bool, **send_options: 
     warn_if_stale(session)
     client = session.client()
     preview = _preview(client, file, content)
-    _show_and_require_safe(session, preview, _dangers(client, content), allow_unsafe=allow_unsafe)
+    dangers = _dangers(preview, client, content.change)
+    _show_and_require_safe(session, preview, content.change, dangers, allow_unsafe=allow_unsafe)
     if not send_options["dry_run"]:
         confirm("Submit this change?", yes=send_options["yes"])
     draft = UnsignedTransaction((content.operation(),))
@@ -343,9 +345,8 @@ def _validate_organisations(client: Client, change: SetValidators) -> None:
             )
 
 
-def _dangers(client: Client, content: ChangeFile) -> list[str]:
-    change = content.change
-    return parameter_dangers(change) + quorum_dangers(client, client.get("/v1/consensus"), change)
+def _dangers(preview: Preview, client: Client, change: Change) -> list[str]:
+    return parameter_dangers(change) + quorum_dangers(preview, client, change)
 
 
 def _own_key_dangers(change: Change, home: Path, keys: Iterable[SigningKey]) -> list[str]:
@@ -366,17 +367,19 @@ def _own_key_dangers(change: Change, home: Path, keys: Iterable[SigningKey]) -> 
 
 
 def _show_and_require_safe(
-    session: Session, preview: Preview, dangers: list[str], *, allow_unsafe: bool
+    session: Session, preview: Preview, change: Change, dangers: list[str], *, allow_unsafe: bool
 ) -> None:
     """Print a preview, and raise UsageError if there are dangers that the user has not accepted."""
     if allow_unsafe:
         preview.warnings += dangers
     preview.show(session.output)
-    if dangers and not allow_unsafe:
-        raise UsageError(
-            f"this change could stop the network: {'; '.join(dangers)}; "
-            "to continue anyway, add --allow-unsafe"
-        )
+    if allow_unsafe or not dangers:
+        return
+    message = f"this change could stop the network: {'; '.join(dangers)}"
+    # The option must not look like the remedy for a set whose nodes cannot vote.
+    if not isinstance(change, SetValidators):
+        message += "; to continue anyway, add --allow-unsafe"
+    raise UsageError(message)
 
 
 def _names_by_key(client: Client, content: ChangeFile) -> dict[PublicKey, str]:

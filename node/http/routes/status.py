@@ -71,6 +71,9 @@ class Status(ResponseModel):
     """Whether all checks of `/readyz` pass."""
     reason: str | None
     """The reason why the node is not ready, or null if it is ready."""
+    can_vote: bool
+    """Whether this node is able to vote. On an observer, whether it could vote at once if it became
+    a validator, provided that it has the consensus key."""
     now_ms: TimeMs
     """The current time on this node's clock."""
 
@@ -98,6 +101,7 @@ async def status(node: Node) -> Status:
         state=health.state,
         ready=health.reason is None,
         reason=health.reason,
+        can_vote=health.can_vote,
         now_ms=now_ms(),
     )
 
@@ -228,6 +232,9 @@ class Peer(ResponseModel):
     connected: bool
     reason: str | None
     """The reason why the peer is not connected, or null if it is connected."""
+    can_vote: bool
+    """Whether the peer is connected and reports that it can vote, in the sense of `/v1/status`. It
+    is unverified."""
     address: str
     """The peer's network address."""
     height: int | None
@@ -258,6 +265,7 @@ async def peers(node: Node) -> dict[str, list[Peer]]:
             node_id=PublicKey(peer.peer_id),
             connected=peer.is_connected,
             reason=None if peer.is_connected else peer.reason,
+            can_vote=node.voter_tracker.claims_to_vote(peer.peer_id),
             address=peer.address,
             height=peer.height,
             round_trip_ms=None if peer.round_trip_s is None else round(peer.round_trip_s * 1000, 3),

@@ -29,13 +29,14 @@ from node.home.directory import OpenHome
 from node.http.collector import render_metrics
 from node.http.limits.connection import ConnectionTable
 from node.http.routes.consensus import consensus
-from node.http.routes.status import status
+from node.http.routes.status import peers, status
 from node.node import Node
 from node.process.run import exit_code_for
 from p2p.messages import HOPS_MAX, HealthReport
 from p2p.protocol import ClockOffset
 from storage.errors import StoreCorrupt, WriteError
-from tests.support.chain import Chain
+from storage.schema import QUARANTINE_KEY
+from tests.support.chain import Chain, write_batch
 from tests.support.genesis import make_network
 from tests.support.node import make_homes, make_node, make_observer, until
 
@@ -221,6 +222,64 @@ async def test_an_idle_observer_learns_of_a_stall_from_its_validator(
     await assert_state(observer, "ready", reads=True)
 
 
+async def assert_could_vote(observer: Node, monkeypatch: pytest.MonkeyPatch, wanted: bool) -> None:
+    """Assert what an observer tells its clients and its peers about its ability to vote."""
+    published: list[HealthReport] = []
+    monkeypatch.setattr(observer.voter_tracker, "publish", published.append)
+    observer.readiness.update()
+    assert (await status(observer)).can_vote == wanted
+    assert (PublicKey(observer.home.node_id) in published[0].voting) == wanted
+
+
+async def test_an_observer_lists_itself_only_if_it_could_vote_at_once(
+    observer: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await assert_could_vote(observer, monkeypatch, wanted=False)  # It has no path to a validator.
+    connect(observer, members(observer)[0], height=100)
+    await assert_could_vote(observer, monkeypatch, wanted=False)  # It is catching up.
+    connect(observer, members(observer)[0])
+    await assert_could_vote(observer, monkeypatch, wanted=True)
+    halted = replace(observer.replica.status(), halted="two final blocks")
+    monkeypatch.setattr(observer.replica, "status", lambda: halted)
+    await assert_could_vote(observer, monkeypatch, wanted=False)
+
+
+async def test_a_restored_observer_with_one_peer_is_ready_but_could_not_vote(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    chain = Chain(make_network())
+    with write_batch(chain.store) as batch:
+        batch.put(QUARANTINE_KEY, b"restored")
+    observer = make_observer(chain)
+    observer.replica.start(now_ms=0)
+    connect(observer, members(observer)[0])
+    await assert_state(observer, "ready", reads=True)
+    await assert_could_vote(observer, monkeypatch, wanted=False)
+
+
+def test_an_observer_does_not_list_itself_in_a_full_report(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its peers would reject a longer list as malformed."""
+    observer = make_observer(Chain(make_network()))
+    monkeypatch.setattr(readiness, "VALIDATORS_MAX", len(members(observer)))
+    published: list[HealthReport] = []
+    monkeypatch.setattr(observer.voter_tracker, "publish", published.append)
+    connect(observer, members(observer)[0])
+    observer.readiness.update()
+    assert published[0].voting == keys(members(observer))
+
+
+async def test_a_peer_can_vote_only_on_its_own_word(observer: Node) -> None:
+    async def able() -> set[bytes]:
+        return {peer.node_id for peer in (await peers(observer))["items"] if peer.can_vote}
+
+    validator = members(observer)[0]
+    connect(observer, validator, voting=keys([validator, OTHER_OBSERVER]))
+    connect(observer, OTHER_OBSERVER)
+    assert await able() == {validator}
+    connect(observer, OTHER_OBSERVER, voting=keys([OTHER_OBSERVER]))
+    assert await able() == {validator, OTHER_OBSERVER}
+
+
 # --- Validators -----------------------------------------------------------------------------------
 
 
@@ -244,7 +303,8 @@ async def test_a_validator_that_cannot_vote_says_so(
     monkeypatch.setattr(validator.replica, "status", lambda: engine_status)
     await assert_state(validator, state, reads=reads)
     assert metrics(validator)["mbi_consensus_voting"] == 0
-    assert (await status(validator)).role == "validator"
+    identity = await status(validator)
+    assert (identity.role, identity.can_vote) == ("validator", False)
 
 
 def test_a_validator_promises_to_vote_only_after_it_has_seen_another_one(
