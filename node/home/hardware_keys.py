@@ -73,7 +73,11 @@ class HardwareKey(SigningKey):
         try:
             module = pkcs11.lib(module_path)
         except pkcs11.PKCS11Error as error:
-            reason = f"cannot load {module_path} ({error!r}); check the module and its settings"
+            # A subclass is an error code of the module itself, which was loaded but could not
+            # initialize. Its token may come back.
+            if type(error) is not pkcs11.PKCS11Error:
+                raise
+            reason = f"cannot load {module_path} ({error!r}); check the module's path"
             raise KeyFileError("token_module", self._path, reason) from error
         token = module.get_token(token_label=self._token_label)
         # A supervisor that restarts a node with a wrong PIN must not be able to lock the token.
@@ -113,7 +117,7 @@ class HardwareKey(SigningKey):
     def _unavailable(self, error: pkcs11.PKCS11Error) -> TokenUnavailable:
         reason = (
             f"token {self._token_label!r} is not available ({type(error).__name__}); check its "
-            "label and its connection, and start this program again"
+            "label, its connection and its module's settings, and start this program again"
         )
         return TokenUnavailable("token_unavailable", self._path, reason)
 

@@ -136,10 +136,11 @@ def test_running_validator_rotates_its_key_into_a_token_and_stops_without_it(
     log = (home / "node.log").read_text()
     assert log.splitlines()[-1].startswith("node stopped: token_unavailable: ")
     assert "Traceback" not in log
-    tokens.mkdir()
-    without_token = run(*NODE, "--home", str(home))
-    assert without_token.returncode == 1
-    assert without_token.stderr.splitlines()[-1].startswith("token_unavailable: ")
+    for _ in range(2):  # Without its folder, the module cannot initialize. Then it has no token.
+        without_token = run(*NODE, "--home", str(home))
+        assert without_token.returncode == 1
+        assert without_token.stderr.splitlines()[-1].startswith("token_unavailable: ")
+        tokens.mkdir(exist_ok=True)
 
     removed.replace(tokens)
     pin = passphrase_file.read_bytes()
@@ -149,6 +150,13 @@ def test_running_validator_rotates_its_key_into_a_token_and_stops_without_it(
     assert with_wrong_pin.stderr.splitlines()[-1].startswith("passphrase_wrong: ")
 
     replace_private_file(passphrase_file, pin)
+    next_key = home / "keys/validator-next.pem"
+    replace_private_file(next_key, URI.replace("libsofthsm2", "missing").encode())
+    without_module = run(*NODE, "--home", str(home))
+    assert without_module.returncode == 2
+    assert without_module.stderr.splitlines()[-1].startswith("token_module: ")
+
+    next_key.unlink()
     consortium.run("bank-two", "mbi node start --home node")
     consortium.query("bank-two", "wait")
     finalize_a_block("SECOND")
