@@ -9,17 +9,20 @@ from pathlib import Path
 from typing import Final
 
 import pytest
+import tomli_w
 
+from ledger.crypto import SigningKey
 from mbi.errors import ExitCode
 from mbi.localnet.processes import child_environment
 from tests.cluster.clock import WallClock
-from tests.cluster.cluster import Cluster
+from tests.cluster.cluster import Cluster, Node
 from tests.cluster.membership import Membership
 from tests.cluster.programs import MBI
 from tests.cluster.waiting import DEADLINE_S, wait_until
 from tests.unit.mbi.commands import mbi, mbi_json
 
 HOUR_S: Final = 3600
+ADMIN_KEY: Final = SigningKey(bytes(32)).public_key.hex()
 
 
 @pytest.fixture
@@ -89,6 +92,17 @@ def test_quarantined_validator_does_not_count_toward_readiness(pair: Cluster) ->
     )
 
 
+def write_member_file(node: Node) -> Path:
+    """Write a member file with a validator of a local network, and return its path."""
+    member = node.validator_status(node.name)
+    path = node.home / "member.toml"
+    organisation = {"id": "bank", "name": "Bank", "kind": "commercial", "admin_key": ADMIN_KEY}
+    validator = {name: member[name] for name in ("name", "node_key", "consensus_key")}
+    document = {"organisation": organisation, "validators": [validator | {"address": "a:1"}]}
+    path.write_text(tomli_w.dumps(document))
+    return path
+
+
 def test_a_bank_layout_and_a_validator_with_its_previous_key(tmp_path: Path) -> None:
     """One observer is behind a validator, and a second observer is behind the first."""
     with Cluster.build(tmp_path / "net", validators=4, observers=2) as cluster:
@@ -107,9 +121,17 @@ def test_a_bank_layout_and_a_validator_with_its_previous_key(tmp_path: Path) -> 
         Membership(cluster).rotate(restored)
         far.wait_for("/v1/consensus", epoch=1)
         restored.kill()
-        (restored.home / "keys" / "validator-next.pem").unlink()
+        next_key = restored.home / "keys" / "validator-next.pem"
+        saved_key = next_key.rename(tmp_path / "saved.pem")
         restored.rejoin()
         restored.wait_for("/v1/status", state="key_missing", ready=False, role="validator")
+
+        # The running node has not loaded a key that arrives now, so its rotation must not finish.
+        saved_key.rename(next_key)
+        finish = f"member rotate {write_member_file(restored)} --home {restored.home} --finish"
+        assert "does not vote, so the old key was kept" in mbi(finish, 1).err
+        assert next_key.exists()
+
         for node in (own, far):
             node.wait_for("/v1/consensus", not_voting=[restored.name], missing=[], reason=None)
         rejection = mbi(f"{can_stop} --timeout 1", None)

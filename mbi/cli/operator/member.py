@@ -314,7 +314,7 @@ def rotate(session: Session, file: Path, home: Path, finish: bool) -> None:
     the change with `mbi network`. Once it is approved and submitted, the node switches keys without
     a restart.
 
-    --finish asks the node whether the new key is in use. If so, the command moves the new key to
+    --finish asks the node whether it votes with the new key. If so, the command moves that key to
     keys/validator.pem, and keeps the old key under another name.
 
     \b
@@ -541,7 +541,12 @@ def _require_key_in_use(
         is_responder = validator["name"] == consensus["validator"]
         has_node_key = validator["node_key"] == node_key
         if is_responder and has_node_key and validator["consensus_key"] == consensus_key:
-            return
+            if validator["voting"]:
+                return
+            raise OperationFailed(
+                f"the new key is in the validator set, but the node at {client.url} does not vote, "
+                f"so the old key was kept; repeat this command when it does: {consensus['reason']}"
+            )
     raise OperationFailed(
         f"the node at {client.url} does not vote with the new key {consensus_key}, so the old key "
         "was kept; submit the approved change first, and set --node to the validator's own URL"
@@ -559,7 +564,15 @@ def _promote_next_key(session: Session, home: Path) -> None:
     sync_directory(current.parent)
     document = {"key": str(current), "retired": None if retired is None else str(retired)}
     session.output.result(document, f"the new key is now {current}")
-    if retired is not None:
+    if retired is None:
+        return
+    # The operator may already have copied the new key's file over the old one.
+    if is_hardware_key(retired) and retired.read_bytes() != current.read_bytes():
+        session.output.note(
+            f"the old key is no longer used, but can still sign; {retired} names it. Delete the "
+            "key in the token with the vendor's tool, and then delete that file"
+        )
+    else:
         session.output.note(f"the old key is no longer used; you may delete {retired}")
 
 

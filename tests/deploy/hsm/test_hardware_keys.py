@@ -18,7 +18,7 @@ from mbi.cli.operator.homes import own_node_url
 from mbi.errors import MbiError, UsageError
 from node.home import hardware_keys
 from node.home.config import load_config
-from node.home.keyfiles import replace_private_file
+from node.home.keyfiles import read_passphrase_file, replace_private_file, write_key
 from tests.cluster.consortium import Consortium
 from tests.cluster.programs import NODE, run
 from tests.cluster.test_operating_guide import FOUNDERS, approve_and_wait
@@ -160,6 +160,16 @@ def test_running_validator_rotates_its_key_into_a_token_and_stops_without_it(
     consortium.run("bank-two", "mbi node start --home node")
     consortium.query("bank-two", "wait")
     finalize_a_block("SECOND")
+
+    # Rotating back to a file leaves a key in the token that can still sign.
+    consortium.run("bank-one", "mbi node start --home node")
+    consortium.query("bank-one", "wait")
+    write_key(next_key, b"n" * 32, read_passphrase_file(passphrase_file))
+    consortium.follow("A validator gets a new key")
+    approve_and_wait(consortium, epoch=2)
+    with consortium.acting_as("bank-two"):
+        finished = mbi("member rotate ../shared/bank-two.toml --home node --finish")
+    assert "Delete the key in the token" in finished.err
 
 
 @pytest.mark.parametrize(
