@@ -94,7 +94,7 @@ def replacement_advice(path: Path) -> str:
     home = shlex.quote(str(path.parent))
     return (
         "To get a new database, move any remains of the old one elsewhere, keep them, and run "
-        f"`mbi node rejoin --home {home}`, or `mbi node restore` if no peer has the whole chain. A "
-        "validator then votes again only if the others have a quorum without it; if they have "
-        "none, first read section 5 of docs/operating.md"
+        f"`mbi node rejoin --home {home}`, or `mbi node restore` if no peer has the whole chain or "
+        "the validator set has ever changed. A validator then votes again only if the others have "
+        "a quorum without it; if they have none, first read section 5 of docs/operating.md"
     )
