@@ -114,7 +114,7 @@ def account_statement(
 
 
 def _check_period(session: Session, path: str, query: Mapping[str, str | int | None]) -> None:
-    """Require a current node for a statement whose period has not ended."""
+    """Require a current node for a statement whose period can still gain blocks."""
     if query["to"] is None and query["to_height"] is None:
         require_current(session)
     elif stale_reason(session):

@@ -11,6 +11,7 @@ const SELECTABLE_MONTHS = 12;
 const ALL_ASSETS = "";
 /** The choice that lists transactions instead, including those that failed or moved nothing. */
 const ALL_TRANSACTIONS = "transactions";
+const PARTIAL_NOTE = "No final block has reached the end of this month yet, so more lines may follow.";
 
 /** A transfer needs no label, and the node describes the lines of settlements and court orders. */
 const KIND_LABELS = { mint: "Issued", burn: "Burned" };
@@ -57,6 +58,7 @@ export function Statement({ address, height, balances }) {
       />
     </form>
     ${monthStartMs && list.firstPage?.opening_balance && html`<${Totals} page=${list.firstPage} />`}
+    ${list.firstPage?.is_partial && html`<p class="muted">${PARTIAL_NOTE}</p>`}
     ${content}
     ${isEmpty && html`<p>${emptyText}</p>`}
     <${ListEnd} list=${list} label="Show earlier" isHistory=${reachesHistoryStart} />
@@ -107,7 +109,7 @@ function Select({ label, options, value, onSelect }) {
 function Totals({ page }) {
   const opening = formatAmount(page.opening_balance, page.decimals);
   const closing = formatAmount(page.closing_balance, page.decimals);
-  const note = page.is_partial ? " so far. This month has not ended." : "";
+  const note = page.is_partial ? " so far" : "";
   const began = page.chain_began_ms;
   const when = began ? ` when this chain began (${formatDateTime(began)})` : "";
   return html`<p class="muted">Opening balance ${opening}${when}, closing balance ${closing}${note}</p>`;

@@ -3,6 +3,9 @@
 A time is given in milliseconds since the Unix epoch, or in ISO 8601 with its offset. A date alone
 means a whole day in UTC, so `from=2027-01-01&to=2027-01-31` is all of January.
 
+A time is *settled* only once a final block has reached it. The clock cannot tell, because a block
+is dated before it is final, and its leader may backdate it.
+
 ``node.progress.height`` is the height of the latest stored block. A node may prune (delete) old
 blocks, and the blocks that it still has are *retained*. A request that needs a pruned block fails
 with HistoryPruned.
@@ -98,7 +101,7 @@ def pin_block(
         identifies the last item of the previous page, and is None on the first page.
 
     Raises:
-        Problem: The arguments conflict, or the block does not exist yet.
+        Problem: The arguments conflict, the block does not exist yet, or the time is not settled.
         HistoryPruned: The block is not retained.
     """
     after = None
@@ -126,21 +129,30 @@ def require_reached(node: Node, height: int) -> None:
         raise NotFound(f"block {height} does not exist yet; the latest block has height {latest}")
 
 
-def is_in_future(node: Node, time_ms: int) -> bool:
+def is_unsettled(node: Node, time_ms: int | None) -> bool:
+    """Return whether a time is given, and no block that this node has stored has reached it."""
+    latest = node.chain.require_executed(node.progress.height)
+    return time_ms is not None and time_ms > latest.header.time_ms
+
+
+def _is_in_future(node: Node, time_ms: int) -> bool:
     """Return whether a time is after both the node's clock and its latest block."""
-    return time_ms > max(now_ms(), node.chain.head().header.time_ms)
+    return time_ms > now_ms() and is_unsettled(node, time_ms)
 
 
 def _height_at(node: Node, time_ms: int) -> int:
-    """Return the height of the last block at or before a time. Reject a time in the future."""
-    if time_ms > node.chain.head().header.time_ms:
-        if time_ms > now_ms():
-            raise InvalidParameter(
-                f"at: {time_text(time_ms)} has not passed yet; omit it to get the latest block"
-            )
-        # The time lies between this node's latest block and now. That block is the right answer
-        # only if the node is not missing any later blocks.
+    """Return the height of the last block at or before a time. Reject an unsettled time."""
+    if _is_in_future(node, time_ms):
+        raise InvalidParameter(
+            f"at: {time_text(time_ms)} has not passed yet; omit it to get the latest block"
+        )
+    if is_unsettled(node, time_ms):
         _require_up_to_date(node)
+        raise NotReady(
+            f"no final block has reached {time_text(time_ms)} yet, so the amounts can still "
+            "change; retry after the next block, or omit `at` to get the latest block",
+            retry_after_s=1,
+        )
     height = _first_height_from(node, time_ms + 1) - 1
     if height < 0:
         raise NotFound(f"the chain began later, at {time_text(node.chain.first_time_ms)}")
@@ -199,7 +211,7 @@ def period_heights(
     # An account statement shows the balance at the start of its period. A future balance is not
     # known, so a period cannot start in the future. As an exception, `from_height` may be the next
     # block, so that a client can poll for new statement lines.
-    if from_ms is not None and is_in_future(node, from_ms):
+    if from_ms is not None and _is_in_future(node, from_ms):
         raise InvalidParameter(f"from: {time_text(from_ms)} has not passed yet")
     if from_height is not None and from_height > node.progress.height + 1:
         require_reached(node, from_height)  # This always raises NotFound here.
@@ -216,10 +228,16 @@ def period_heights(
         start = from_height
     stop = node.progress.height + 1
     if to_ms is not None:
-        ends_between_head_and_now = chain.head().header.time_ms < to_ms <= now_ms()
+        ends_between_head_and_now = is_unsettled(node, to_ms) and to_ms <= now_ms()
         if ends_between_head_and_now:
             _require_up_to_date(node)
         stop = _first_height_from(node, to_ms)
+        # A client that polls continues after the last height, and would read some blocks twice.
+        if from_height is not None and stop < from_height:
+            raise InvalidParameter(
+                f"to: {time_text(to_ms)} is not after the time of block {from_height - 1}, which "
+                "precedes from_height; give a later time, or omit it"
+            )
     if to_height is not None:
         require_reached(node, to_height)
         chain.require_retained(to_height)

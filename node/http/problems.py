@@ -362,9 +362,9 @@ class HeightNotReached(Problem):
 
 
 class NotReady(Problem):
-    """The node is not ready.
+    """The node is not ready, or cannot give a final answer yet.
 
-    The checks field of the response shows the cause. Retry later, or use another node.
+    The detail field of the response gives the cause. Retry later, or use another node.
     """
 
     status = 503

@@ -93,7 +93,7 @@ def describe_period(page: Mapping[str, Any]) -> str:
         text += f" This chain began at {began}, and the statement covers nothing earlier."
         opening_label += f" at {began}"
     if page["is_partial"]:
-        text += " The requested period has not ended yet, so more lines may follow."
+        text += " No final block had reached the requested time yet, so more lines may follow."
     if page["opening_balance"] is not None:
         opening = units_text(int(page["opening_balance"]), page["decimals"])
         closing = units_text(int(page["closing_balance"]), page["decimals"])

@@ -33,7 +33,7 @@ from node.http.periods import (
     EndTime,
     StartTime,
     history_in_period,
-    is_in_future,
+    is_unsettled,
     period_heights,
     require_reached,
 )
@@ -143,8 +143,8 @@ class StatementSummary(ResponseModel):
     to_height: int
     """The last height of the period. It is below `from_height` if the period has no blocks."""
     is_partial: bool
-    """Whether the requested end time, `to`, was still in the future when the first page was read.
-    The lines and the closing balance then cover only the period up to `to_height`."""
+    """Whether more lines may follow and the balances may change, because no final block had reached
+    the time in `from` or `to` when the first page was read. That time may already have passed."""
     omits_pruned_blocks: bool
     """Whether the request gives no start for the period, and this node lacks the blocks before
     `from_height`. The account may then have earlier lines. A node that keeps every block can list
@@ -173,7 +173,7 @@ class _Statement(NamedTuple):
     """The key under which the history index lists the transactions to read."""
     heights: range
     is_partial: bool
-    """Whether the requested period extends beyond ``heights``, because it had not ended yet."""
+    """Whether ``heights`` may still change, because a requested time was not settled."""
     has_start: bool
     """Whether the request gives the start of the period."""
 
@@ -213,7 +213,7 @@ async def account_statement(
     heights = period_heights(
         node, from_ms=from_, to_ms=to, from_height=from_height, to_height=to_height
     )
-    is_partial = to is not None and is_in_future(node, to)
+    is_partial = is_unsettled(node, from_) or is_unsettled(node, to)
     after = None
     # A cursor holds the last height of the period, and the `_Position` at which its page ended.
     cursor = decode_position(page, count=4)
@@ -433,7 +433,7 @@ async def account_statement_csv(
     heights = period_heights(
         node, from_ms=from_, to_ms=to, from_height=from_height, to_height=to_height
     )
-    is_partial = to is not None and is_in_future(node, to)
+    is_partial = is_unsettled(node, from_) or is_unsettled(node, to)
     statement = _Statement(
         address=address,
         asset=asset,

@@ -346,9 +346,8 @@ def test_a_date_means_a_whole_day_in_utc(ledger: Ledger, monkeypatch: pytest.Mon
 
     # A node that lags may lack blocks from before a time that is after its latest block.
     monkeypatch.setattr("node.http.periods.now_ms", lambda: times[-1] + 9)
-    assert ledger.get(f"accounts/{ALICE}/balances?at={times[-1] + 5}")["height"] == 4
     ledger.node.readiness.reason = "catching up"
-    assert ledger.get(f"accounts/{ALICE}/balances?at={times[-1] + 5}")["code"] == "not_ready"
+    assert "catching up" in ledger.get(f"accounts/{ALICE}/balances?at={times[-1] + 5}")["detail"]
     assert ledger.get(f"{path}&to={times[-1] + 5}")["code"] == "not_ready"
 
 
@@ -357,8 +356,54 @@ def test_a_period_that_has_not_ended_is_marked_as_partial(ledger: Ledger) -> Non
     for query, is_partial in (("to=2999-01-01", True), ("to_height=1", False), ("", False)):
         assert ledger.get(f"accounts/{ALICE}/statement?{query}")["is_partial"] is is_partial
         *_rows, end = ledger.rows(ALICE, query)
-        assert ("has not ended yet" in end["description"]) is is_partial
+        assert ("more lines may follow" in end["description"]) is is_partial
     assert ledger.get(f"accounts/{ALICE}/statement?from_height=2")["items"] == []
+
+
+@pytest.mark.parametrize("bound", ["from", "to"])
+def test_a_statement_is_partial_until_a_block_has_reached_its_time(
+    ledger: Ledger, capsys: pytest.CaptureFixture[str], bound: str
+) -> None:
+    """The time has passed on the clock, but a later block is still dated before it."""
+    time_ms = ledger.chain.block().time_ms + 1000
+    query = f"asset={MYR}&{bound}={time_ms}"
+
+    def marks() -> set[bool]:
+        page = ledger.get(f"accounts/{ALICE}/statement?{query}")
+        *_rows, end = ledger.rows(ALICE, query)
+        command = f"account statement {ALICE} --{bound} {time_ms} --allow-stale --node {ledger.url}"
+        assert run(command.split()) == 0
+        texts = (end["description"], " ".join(capsys.readouterr().err.split()))
+        return {page["is_partial"], *("more lines may follow" in text for text in texts)}
+
+    assert marks() == {True}
+    ledger.chain.expect_ok("alice", pay("bob", 1), time_ms=time_ms - 1)
+    assert marks() == {True}
+    ledger.chain.execute(time_ms=time_ms)
+    assert marks() == {False}
+
+
+@pytest.mark.parametrize("path", [f"accounts/{ALICE}/balances", f"assets/{MYR}/holders"])
+def test_amounts_at_a_time_are_refused_until_a_block_has_reached_it(
+    ledger: Ledger, path: str
+) -> None:
+    time_ms = ledger.chain.block().time_ms + 1000
+    refusal = ledger.request(f"{path}?at={time_ms}")
+    assert (refusal.status, refusal.headers["Retry-After"]) == (503, "1")
+    assert "retry after the next block, or omit `at`" in refusal.document["detail"]
+    ledger.chain.execute(time_ms=time_ms)
+    assert ledger.get(f"{path}?at={time_ms}")["height"] == 2
+
+
+@pytest.mark.parametrize("route", ["statement", "statement.csv"])
+def test_a_poll_never_moves_backwards(ledger: Ledger, route: str) -> None:
+    booked_ms = ledger.chain.block().time_ms
+    poll = f"accounts/{ALICE}/{route}?from_height=2"
+    assert ledger.get(f"{poll}&to={booked_ms}")["code"] == "invalid_parameter"
+    # These polls merely find no new block.
+    assert ledger.request(f"{poll}&to={booked_ms + 1}").status == 200
+    ledger.chain.block()
+    assert ledger.request(f"{poll}&to={booked_ms + 1}").status == 200
 
 
 def test_a_request_that_cannot_match_is_an_error_and_not_an_empty_list(ledger: Ledger) -> None:
