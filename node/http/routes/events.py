@@ -140,6 +140,17 @@ def _validate_topic(topic: str) -> None:
 
 
 Topics = Annotated[frozenset[str], Parser(_parse_topics)]
+# Like the header Last-Event-ID, this parameter may be empty.
+LastEventId = Annotated[str, Parser(str)]
+
+STREAM_HEADERS: Final = COMMON_HEADERS | {
+    # Without a charset, some clients decode a text as Latin-1.
+    "Content-Type": "text/event-stream; charset=utf-8",
+    # A proxy that compresses the stream would hold its messages back.
+    "Cache-Control": "no-store, no-transform",
+    # This tells a reverse proxy such as nginx to forward each message immediately.
+    "X-Accel-Buffering": "no",
+}
 
 
 @get("/v1/events", media_type="text/event-stream")
@@ -149,6 +160,7 @@ async def events(
     topics: Topics = frozenset({"blocks"}),
     cursor: str | None = None,
     after_height: Height | None = None,
+    lastEventId: LastEventId | None = None,  # noqa: N803 - EventSource polyfills chose the name
 ) -> web.StreamResponse:
     """Stream final blocks, transactions and ledger events as Server-Sent Events.
 
@@ -169,11 +181,13 @@ async def events(
             `Last-Event-ID` header takes precedence. The default is to start at the next block.
         after_height: Start with the block after this one, instead of at a cursor. Pass 0 to read
             the whole chain.
+        lastEventId: The same as the header `Last-Event-ID`, for clients that cannot send it. Unless
+            it is empty, it takes precedence over `cursor` and `after_height`.
     """
     if cursor is not None and after_height is not None:
         raise InvalidParameter("give either cursor or after_height, but not both")
-    # A browser reconnects with the original URL, whose cursor is outdated, and adds this header.
-    cursor = request.headers.get("Last-Event-ID") or cursor
+    # A browser reconnects with the original URL, whose cursor is outdated, and adds the last id.
+    cursor = request.headers.get("Last-Event-ID") or lastEventId or cursor
     if cursor is not None:
         start = await resolve_cursor(node, cursor)
     else:
@@ -183,9 +197,7 @@ async def events(
     node.chain.require_retained(start.completed_height + 1)
     feed = request.app[FEED]
 
-    # X-Accel-Buffering tells a reverse proxy such as nginx to forward each message immediately.
-    response = web.StreamResponse(headers=COMMON_HEADERS | {"X-Accel-Buffering": "no"})
-    response.content_type = "text/event-stream"
+    response = web.StreamResponse(headers=STREAM_HEADERS)
     await start_stream(request, response)
     task = asyncio.current_task()
     assert task is not None

@@ -132,6 +132,25 @@ def test_payment_during_a_break_is_delivered_after_the_first_id(served: Served) 
         assert next(messages)["data"]["transaction"] == paid["id"]
 
 
+def test_the_parameter_of_polyfills_works_like_the_header(served: Served) -> None:
+    first = start_id(served, "after_height=1")
+    second = start_id(served, "after_height=2")
+    for start in ("topics=blocks", "after_height=1", f"cursor={first}"):
+        assert start_id(served, f"{start}&lastEventId={second}") == second
+    for start in ("after_height=1", f"cursor={first}"):
+        assert start_id(served, f"{start}&lastEventId=") == first
+    with raw_stream(served, f"lastEventId={first}", **{"Last-Event-ID": second}) as messages:
+        assert next(messages)["id"] == second
+    refusal = served.api.request("GET", "/v1/events?lastEventId=nonsense")
+    assert refusal.document["code"] == "invalid_cursor"
+
+
+def test_the_stream_names_its_encoding_and_forbids_compression(served: Served) -> None:
+    headers = served.api.request("HEAD", "/v1/events").headers
+    assert headers["Content-Type"] == "text/event-stream; charset=utf-8"
+    assert headers["Cache-Control"] == "no-store, no-transform"
+
+
 def test_idle_stream_sends_heartbeats(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(events, "HEARTBEAT_INTERVAL_S", 0.01)
     with raw_stream(served, "topics=event:burned") as messages:
