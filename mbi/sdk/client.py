@@ -230,8 +230,9 @@ class Client:
     def deposits(self, address: str, *, after: str | None) -> Generator[Deposit, None, None]:
         """Yield every amount that an account receives, once and in order, and wait for more.
 
-        A deposit comes from a transfer, a mint or a settlement (an atomic exchange). The account's
-        own funds are left out, for example when a cancelled settlement returns them.
+        A deposit comes from a transfer, a mint or a settlement (an atomic exchange). A payment from
+        the account itself is left out, for example when a cancelled settlement returns its funds.
+        A mint has no payer, so an issuer's mint to itself is a deposit.
 
         Args:
             address: The receiving account.
