@@ -445,3 +445,24 @@ def test_a_start_syncs_the_marker_and_then_its_directory(
     monkeypatch.setattr(os, "fsync", recording(os.fsync))
     home.start()
     assert steps[-2:] == ["signer.json 1", f"{home.path.name} 1"]
+
+
+@pytest.mark.parametrize("loss", ["database", "marker", None])
+def test_a_database_is_recovering_from_its_quarantine_until_its_first_vote(
+    tmp_path: Path, loss: str | None
+) -> None:
+    home = Home(tmp_path)
+
+    def is_recovering() -> bool:
+        store, session = open_database(home.data, home.marker, CHAIN)
+        store.close()
+        return session.is_recovering
+
+    home.create(rejoin=loss == "database")
+    home.start()
+    if loss == "marker":
+        home.marker.unlink()
+    home.end_quarantine(votes=0)
+    assert is_recovering() == (loss is not None)
+    home.start(votes=1)
+    assert not is_recovering()
