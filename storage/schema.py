@@ -49,7 +49,7 @@ arrays unless a size is given. Block keys start with the height because LevelDB 
 ascending keys between levels without rewriting them. Block bodies are most of the data, and if they
 were keyed by hash alone, compaction would rewrite each of them about ten times.
 
-Any change to this layout makes existing databases unreadable and must increase
+A change to this layout that makes existing databases unreadable must increase
 :data:`SCHEMA_VERSION`.
 """
 
@@ -85,6 +85,9 @@ SCHEMA_VERSION: Final = 10
 
 IDENTITY_KEY: Final = b"m/identity"
 """Key of the :class:`storage.signer.DatabaseIdentity` record."""
+OWNER_KEY: Final = b"m/owner"
+"""Key of the node id (32 bytes) to which the database belongs. The key is absent until a node key
+is known. It is not part of the identity record, from which an older release would drop it."""
 QUARANTINE_KEY: Final = b"m/quarantine"
 """Key of the text that explains why the validator must not vote yet. The key is absent if the
 validator may vote."""

@@ -25,6 +25,10 @@ the marker that it has kept, and trusts its own records only while that marker i
 previous database changes the marker when it starts, and the new one before its first vote, so
 whichever comes first sends the other into quarantine.
 
+The marker cannot reveal keys that were moved into another home, because that home's database
+matches its own marker. The database therefore also records its *owner*, the node id for which it
+was created, and no other node may vote with it. The owner never changes.
+
 If the database and the marker are both restored from the same backup, their counts agree, and the
 check cannot detect the loss. ADR 0008 explains the design.
 """
@@ -47,7 +51,7 @@ from storage.chain import ChainStore
 from storage.errors import OpenError, StoreCorrupt, WriteError, replacement_advice
 from storage.files import path_exists, sync_path
 from storage.leveldb import LevelDBStore, missing_database_error
-from storage.schema import HEAD_KEY, IDENTITY_KEY, QUARANTINE_KEY, SCHEMA_VERSION, encode
+from storage.schema import HEAD_KEY, IDENTITY_KEY, OWNER_KEY, QUARANTINE_KEY, SCHEMA_VERSION, encode
 from storage.staging import delete_unfinished_database, staging_directory
 
 if TYPE_CHECKING:
@@ -150,6 +154,7 @@ def create_database(
     outcome: BlockOutcome,
     *,
     rejoin: bool,
+    owner: bytes | None = None,
 ) -> None:
     """Create a database with the genesis block, as described in :func:`staged_database`.
 
@@ -160,6 +165,7 @@ def create_database(
         genesis: Header of the genesis block.
         outcome: The result of executing the genesis, which includes the initial state.
         rejoin: Whether the database replaces a lost one. If so, the validator starts in quarantine.
+        owner: The node id to which the database belongs, or None if it is not known yet.
 
     Raises:
         OpenError: ``path`` is unusable, a restore from a snapshot is running,
@@ -173,12 +179,14 @@ def create_database(
             f"{marker_path} shows that this node may have voted before. If its database was moved, "
             f"put it back. {replacement_advice(path)}",
         )
-    with staged_database(path, marker_path, chain_id) as store:
+    with staged_database(path, marker_path, chain_id, owner) as store:
         initialize_store(store, chain_id, genesis, outcome, rejoin=rejoin)
 
 
 @contextmanager
-def staged_database(path: Path, marker_path: Path, chain_id: Digest) -> Iterator[LevelDBStore]:
+def staged_database(
+    path: Path, marker_path: Path, chain_id: Digest, owner: bytes | None = None
+) -> Iterator[LevelDBStore]:
     """Build a database in a staging directory, and move it to ``path`` when it is complete.
 
     The database is complete when the ``with`` block ends without an error. After an error, it is
@@ -188,6 +196,7 @@ def staged_database(path: Path, marker_path: Path, chain_id: Digest) -> Iterator
         path: Directory for the finished database. It must be empty or absent.
         marker_path: Path of the signer marker. It is created on success, unless it exists.
         chain_id: Id of the network.
+        owner: The node id to which the database belongs, or None if it is not known yet.
 
     Yields:
         An empty store, which the caller must pass to :func:`initialize_store` and then fill.
@@ -203,6 +212,8 @@ def staged_database(path: Path, marker_path: Path, chain_id: Digest) -> Iterator
         with closing(LevelDBStore.create(staging, sync_writes=False)) as store:
             yield store
             identity = read_identity(store, chain_id)
+            if owner is not None:
+                claim_database(store, owner)
         for entry in (*staging.iterdir(), staging):
             sync_path(entry)
         staging.rename(path.resolve())
@@ -230,7 +241,7 @@ def require_no_database(path: Path) -> None:
 
 
 def open_database(
-    path: Path, marker_path: Path, chain_id: Digest
+    path: Path, marker_path: Path, chain_id: Digest, *, voter: bytes | None = None
 ) -> tuple[LevelDBStore, SignerSession]:
     """Open the database of a starting node, and compare it with the signer marker.
 
@@ -238,21 +249,48 @@ def open_database(
         path: The database directory.
         marker_path: Path of the signer marker.
         chain_id: Id of the network to which the database must belong.
+        voter: The id of the starting node if it has a consensus key, and otherwise None.
 
     Returns:
         The open store, which the caller must close, and the ``SignerSession`` for this run.
 
     Raises:
+        OpenError: The database has another owner than ``voter``. Nothing was changed.
         StorageError: A restore from a snapshot is running. See also :meth:`LevelDBStore.open` and
             :func:`begin_session`.
     """
     delete_unfinished_database(path)
     store = LevelDBStore.open(path)
     try:
+        read_identity(store, chain_id)  # Another chain or schema is the more basic problem.
+        owner = store.get(OWNER_KEY)
+        if voter is not None and owner is not None and owner != voter:
+            raise OpenError(
+                "wrong_node",
+                f"the database in {path} belongs to the node {owner.hex()}, but the keys are those "
+                f"of the node {voter.hex()}, which could contradict its earlier votes with it; "
+                "nothing was changed. Put the right keys or the right database back. A validator "
+                f"moves only with its whole home. {replacement_advice(path)}",
+            )
         return store, begin_session(store, marker_path, chain_id)
     except BaseException:
         store.close()
         raise
+
+
+def claim_database(store: KeyValueStore, node_id: bytes) -> bytes:
+    """Make a node the owner of a database that has none, and return the id of the owner.
+
+    Raises:
+        WriteError: The write failed.
+    """
+    owner = store.get(OWNER_KEY)
+    if owner is not None:
+        return owner
+    batch = store.batch()
+    batch.put(OWNER_KEY, node_id)
+    store.write(batch)
+    return node_id
 
 
 def initialize_store(

@@ -38,8 +38,6 @@ from node.home.settings import format_toml, parse_settings
 P2P_PORT: Final = 26100
 HTTP_PORT: Final = 26101
 PASSPHRASE_FILE: Final = "keys/passphrase"
-OWNER_FILE: Final = "node-id"
-"""The file in a home that names the node to which the volume belongs."""
 NAMES_FILE: Final = "names.json"
 """An optional file beside the genesis, with display names by address."""
 SEED_CHARACTERS_MIN: Final = 32
@@ -128,7 +126,7 @@ class Pod:
         """Write the keys, the configuration and the link to the member files. Return the node id.
 
         Raises:
-            UsageError: The keys, the member files and the volume do not belong together.
+            UsageError: The keys and the member files do not belong together.
             NodeError: A key, a member file or a setting is invalid.
         """
         node_ids = self._validator_node_ids()
@@ -141,7 +139,6 @@ class Pod:
                     f"the Secret of {name} has the node key {node_id}, but its member file lists "
                     f"{node_ids[name]}; create the Secret from that validator's keys directory"
                 )
-            self._claim_volume(home, node_id)
             # The link lets the running node see changes to the ConfigMap.
             (home / MEMBERS).unlink(missing_ok=True)
             (home / MEMBERS).symlink_to(self.network)
@@ -168,20 +165,6 @@ class Pod:
             return
         for file in (self._mounts / "keys" / str(self._index)).iterdir():
             replace_private_file(home / "keys" / file.name, file.read_bytes())
-
-    def _claim_volume(self, home: Path, node_id: str) -> None:
-        """Mark a new volume with this node's id, or reject a volume that has another id.
-
-        With another validator's database, this validator could contradict its own earlier votes.
-        """
-        path = home / OWNER_FILE
-        if not path.exists():
-            replace_file(path, node_id.encode())
-        elif path.read_text() != node_id:
-            raise UsageError(
-                f"the volume belongs to the node {path.read_text()}, not to {node_id}; if you have "
-                f"replaced this validator, run: kubectl delete pvc/home-{self.name} pod/{self.name}"
-            )
 
     def _peers(self, node_ids: dict[str, str]) -> list[dict[str, str]]:
         """Return the release's other validators. For a validator, add the release's observers."""

@@ -152,6 +152,7 @@ class Readiness:
         tracker: VoterTracker,
         clock_offsets: ClockOffsetMonitor,
         writer: Writer,
+        owns_database: bool,
     ) -> None:
         """Create the checks.
 
@@ -162,6 +163,7 @@ class Readiness:
             tracker: Holds the peers' reports, knows which validators vote, and sends reports.
             clock_offsets: Compares the local clock with the clocks of the validators.
             writer: Reports how long the current database write has taken.
+            owns_database: Whether the database belongs to this node key, so that it may vote.
         """
         self._core = core
         self._replica = replica
@@ -169,6 +171,7 @@ class Readiness:
         self._tracker = tracker
         self._clock_offsets = clock_offsets
         self._writer = writer
+        self._owns_database = owns_database
         self._started_s = monotonic()
         self._last_idle_s = monotonic()
         """Monotonic time at which :meth:`update` last found no pending work."""
@@ -224,7 +227,8 @@ class Readiness:
         votes_in_time = clock_offset_ms >= -VOTER_CLOCK_LAG_MS_MAX
         is_able_to_vote = all(check.ok for check in (running, disk, synced, key, quarantine))
         # An observer is ready without a sign floor, but would be quarantined as a validator (EP8).
-        can_vote = is_able_to_vote and votes_in_time and self._replica.is_sign_floor_known
+        knows_own_votes = self._owns_database and self._replica.is_sign_floor_known
+        can_vote = is_able_to_vote and votes_in_time and knows_own_votes
         voters = self._tracker.voters(status, sources, can_vote=can_vote)
         peers = self._check_peers(voters, grace_s=0)
         quorum = _check_quorum(voters)

@@ -49,7 +49,7 @@ from storage.kv import Batch, KeyValueStore
 from storage.leaf_file import LeafFile
 from storage.leveldb import LevelDBStore
 from storage.queries import ChainQueries
-from storage.signer import create_database, open_database, read_identity
+from storage.signer import claim_database, create_database, open_database, read_identity
 from storage.state import StateStore
 from storage.votes import VoteStore
 
@@ -84,6 +84,7 @@ def init_home(home: Path, *, rejoin: bool) -> str:
 
     Raises:
         HomeError: The genesis file is missing or invalid.
+        KeyFileError: The node key exists, but cannot be read.
         OpenError: A database already exists. Also raised if an earlier database was lost and
             ``rejoin`` is false.
     """
@@ -96,6 +97,7 @@ def init_home(home: Path, *, rejoin: bool) -> str:
         genesis_block(genesis),
         execute_genesis(genesis),
         rejoin=rejoin,
+        owner=find_node_id(home),
     )
     message = f"initialized {home / DATA} for chain {genesis_chain_id.hex()}"
     return f"{message}; {recovery_advice(home)}" if rejoin else message
@@ -260,7 +262,8 @@ class OpenHome(Database):
                 the consensus key and the node key do not belong to the same validator.
             ConfigError: ``storage.retention_s`` is too short for a production network.
             KeyFileError: A key cannot be read.
-            OpenError: The database is missing, locked or damaged, or belongs to another chain.
+            OpenError: The database is missing, locked or damaged, or belongs to another chain. Also
+                raised if the home has a consensus key, and the database belongs to another node.
         """
         self.path = path
         self.config = config
@@ -272,14 +275,20 @@ class OpenHome(Database):
         """The TLS identity for connections to other nodes."""
         self.node_id = self.identity.node_id
         genesis_chain_id = chain_id(self.genesis)
+        voter = self.node_id if self._consensus_keys else None
         # `session` is a `SignerSession`, which lasts for one run of the node. It counts the
         # database writes that contain this validator's votes, and records whether the node started
         # in quarantine (see `init_home`).
-        store, self.session = open_database(path / DATA, path / MARKER, genesis_chain_id)
+        store, self.session = open_database(
+            path / DATA, path / MARKER, genesis_chain_id, voter=voter
+        )
         try:
             cache_bytes = config.storage.state_cache_mib * 2**20
             super().__init__(store, genesis_chain_id, cache_bytes, LeafFile(store.path))
             self._validate_key_pairing()
+            # This comes last, so that a start that is rejected does not choose the owner.
+            self.owns_database = claim_database(store, self.node_id) == self.node_id
+            """Whether the database belongs to this node key. If not, the node never votes."""
         except BaseException:
             store.close()
             raise
@@ -324,10 +333,11 @@ class OpenHome(Database):
         """Return this node's index and signing function in a set, or None if it is an observer.
 
         The key files are read again if the set lists an unknown consensus key for this node, so a
-        key rotation needs no restart. If the key is still missing, the result is None as well.
+        key rotation needs no restart. The result is also None if the key is still missing, or if
+        the database belongs to another node key, and may therefore lack this node's votes.
         """
         index = validators.index_of_node(self.node_id)
-        if index is None:
+        if index is None or not self.owns_database:
             return None
         consensus_key = validators[index].consensus_key
         if consensus_key not in self._consensus_keys:
@@ -365,6 +375,15 @@ class OpenHome(Database):
 def read_node_key(home: Path) -> Identity:
     """Read the node key in a home directory, or raise ``KeyFileError``."""
     return Identity(read_key(home / NODE_KEY, passphrase=None))
+
+
+def find_node_id(home: Path) -> bytes | None:
+    """Return the node id of a home, or None if it has no node key yet.
+
+    Raises:
+        KeyFileError: The node key exists, but cannot be read.
+    """
+    return read_node_key(home).node_id if path_exists(home / NODE_KEY) else None
 
 
 def read_validator_passphrase(home: Path, config: NodeConfig) -> bytes | None:

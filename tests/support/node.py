@@ -26,6 +26,7 @@ from node.http.collector import render_metrics
 from node.http.limits.connection import ConnectionTable
 from node.node import Node
 from p2p.identity import Identity
+from storage.signer import claim_database
 from tests.support.chain import Chain
 
 DEADLINE_S = 30.0
@@ -59,6 +60,7 @@ class _ObserverHome(OpenHome):
         self.genesis = chain.genesis
         self.identity = Identity(b"o" * 32)
         self.node_id = self.identity.node_id
+        self.owns_database = claim_database(self.store, self.node_id) == self.node_id
 
 
 def make_observer(chain: Chain, config: NodeConfig | None = None, path: Path = Path()) -> Node:

@@ -42,7 +42,7 @@ from ledger.values import DECODING_ERRORS, STATE_KEY_BYTES_MAX, Digest, Height, 
 from node.errors import InvalidSnapshot
 from node.history.audit import Mismatch, verify_finalization
 from node.history.snapshots.format import FRAME_RECORDS_MAX, FrameReader, SnapshotBlock
-from node.home.directory import DATA, MARKER
+from node.home.directory import DATA, MARKER, find_node_id
 from node.sync.fetches import BadResponse, decode_and_match
 from storage.chain import ChainStore
 from storage.idempotency import put_idempotency_entries, stored_idempotency_log
@@ -175,10 +175,11 @@ def restore_home(
 
     Raises:
         InvalidSnapshot: The snapshot is forged, truncated or damaged.
+        KeyFileError: The node key exists, but cannot be read.
         OpenError: A database exists, another restore is running, or the home is not writable.
         WriteError: A write failed, for example because the disk is full.
     """
-    with staged_database(home / DATA, home / MARKER, genesis.chain_id) as store:
+    with staged_database(home / DATA, home / MARKER, genesis.chain_id, find_node_id(home)) as store:
         return restore_store(store, genesis, head, reader, on_progress, LeafFile(store.path).reset)
 
 

@@ -20,6 +20,7 @@ from mbi.pods.trial import trial_files
 from node.home.config import load_config
 from node.home.directory import OpenHome, read_node_key
 from node.home.members import load_peers
+from storage.errors import OpenError
 from tests.unit.mbi.commands import mbi, mbi_json
 from tests.unit.mbi.fake_node import FakeNode, problem
 
@@ -200,7 +201,17 @@ def test_next_key_comes_from_the_secret_after_the_pod_was_deleted(mounts: Mounts
 def test_volume_of_another_validator_is_rejected(mounts: Mounts) -> None:
     mounts.prepare("validator-0")
     mounts.set_plan(names=("com-1",))
-    assert "kubectl delete pvc/home-mbi-validator-0" in mounts.failure("validator-0")
+    assert mounts.prepare("validator-0") == "kept"
+    with pytest.raises(OpenError, match="belongs to the node"):
+        mounts.is_quarantined("validator-0")
+
+
+def test_observer_keeps_its_volume_after_a_new_seed(mounts: Mounts) -> None:
+    mounts.prepare("observer-0")
+    mounts.write("seed", {"seed": "t" * 32})
+    assert mounts.prepare("observer-0") == "kept"
+    home = mounts.folder / "observer-0"
+    OpenHome(home, load_config(home, {})).store.close()
 
 
 def test_files_that_do_not_belong_together_are_named(mounts: Mounts) -> None:

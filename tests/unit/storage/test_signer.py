@@ -24,6 +24,7 @@ from storage.signer import (
     DatabaseIdentity,
     SignerSession,
     begin_session,
+    claim_database,
     create_database,
     initialize_store,
     open_database,
@@ -41,6 +42,8 @@ from tests.unit.storage.builders import (
 WORLD = Chain()
 CHAIN = WORLD.chain_id
 FIRST = (WORLD.base, WORLD.steps[0].outcome)
+OWNER = b"o" * 32
+STRANGER = b"s" * 32
 
 
 STEP_COUNTS = 9
@@ -55,12 +58,12 @@ class Home:
         self.data = path / "data"
         self.marker = path / "signer.json"
 
-    def create(self, *, rejoin: bool = False) -> None:
-        create_database(self.data, self.marker, CHAIN, *FIRST, rejoin=rejoin)
+    def create(self, *, rejoin: bool = False, owner: bytes | None = None) -> None:
+        create_database(self.data, self.marker, CHAIN, *FIRST, rejoin=rejoin, owner=owner)
 
-    def start(self, votes: int = 0) -> str | None:
+    def start(self, votes: int = 0, voter: bytes | None = None) -> str | None:
         """Start, write some votes and stop. Return the reason for the quarantine, if any."""
-        store, session = open_database(self.data, self.marker, CHAIN)
+        store, session = open_database(self.data, self.marker, CHAIN, voter=voter)
         for _ in range(votes):
             vote(store, session)
         store.close()
@@ -141,12 +144,43 @@ def test_a_database_with_a_wrong_identity_is_rejected_and_closed(
     home: Home, identity: list[object], code: str, match: str
 ) -> None:
     """The attempt does not count as a start."""
+    with closing(LevelDBStore.open(home.data)) as store:
+        claim_database(store, OWNER)
     with closing(LevelDBStore.open(home.data)) as store, write_batch(store) as batch:
         batch.put(IDENTITY_KEY, msgspec.msgpack.encode(identity))
     for _ in range(2):
         with raises_storage_error(code, match):
-            home.start()
+            home.start(voter=STRANGER)
     assert home.marker_count() == 0
+
+
+def test_only_the_owner_of_a_database_may_vote_with_it(tmp_path: Path) -> None:
+    home = Home(tmp_path)
+    home.create(owner=OWNER)
+    with raises_storage_error("wrong_node", f"{OWNER.hex()}.*{STRANGER.hex()}"):
+        home.start(voter=STRANGER)
+    assert home.start(voter=None) is None
+    assert home.start(voter=OWNER) is None
+
+
+def test_another_nodes_database_is_rejected_before_it_is_compared_with_the_marker(
+    home: Home,
+) -> None:
+    """Otherwise the mismatch would quarantine its owner."""
+    other = Home(home.path / "other")
+    other.path.mkdir()
+    other.create(owner=OWNER)
+    other.start(votes=3)
+    with raises_storage_error("wrong_node"):
+        open_database(other.data, home.marker, CHAIN, voter=STRANGER)
+    assert other.start(voter=OWNER) is None
+    assert home.start(voter=STRANGER) is None
+
+
+def test_the_owner_of_a_database_never_changes(home: Home) -> None:
+    for node_id in (OWNER, STRANGER, OWNER):
+        with closing(LevelDBStore.open(home.data)) as store:
+            assert claim_database(store, node_id) == OWNER
 
 
 def test_a_database_whose_creation_was_interrupted_is_rejected(tmp_path: Path) -> None:

@@ -36,6 +36,7 @@ from p2p.messages import HOPS_MAX, HealthReport
 from p2p.protocol import ClockOffset
 from storage.errors import StoreCorrupt, WriteError
 from storage.schema import QUARANTINE_KEY
+from storage.signer import claim_database
 from tests.support.chain import Chain, write_batch
 from tests.support.genesis import make_network
 from tests.support.node import make_homes, make_node, make_observer, until
@@ -250,6 +251,18 @@ async def test_a_restored_observer_with_one_peer_is_ready_but_could_not_vote(
     chain = Chain(make_network())
     with write_batch(chain.store) as batch:
         batch.put(QUARANTINE_KEY, b"restored")
+    observer = make_observer(chain)
+    observer.replica.start(now_ms=0)
+    connect(observer, members(observer)[0])
+    await assert_state(observer, "ready", reads=True)
+    await assert_could_vote(observer, monkeypatch, wanted=False)
+
+
+async def test_an_observer_with_the_database_of_another_node_key_could_not_vote(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    chain = Chain(make_network())
+    claim_database(chain.store, OTHER_OBSERVER)
     observer = make_observer(chain)
     observer.replica.start(now_ms=0)
     connect(observer, members(observer)[0])

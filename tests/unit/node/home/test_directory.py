@@ -17,19 +17,25 @@ from ledger.genesis import genesis_json
 from ledger.instruments.anchors import AnchorRecord
 from ledger.records import VALIDITY_WINDOW_MS_MAX
 from ledger.validators import Validator, ValidatorSet
+from ledger.values import PublicKey
+from mbi.localnet.builder import build_network
+from mbi.localnet.network import plan_nodes
 from node.errors import HomeError
 from node.home.config import load_config
 from node.home.directory import (
     DATA,
     MARKER,
     NEXT_VALIDATOR_KEY,
+    NODE_KEY,
     VALIDATOR_KEY,
     Database,
     OpenHome,
     init_home,
     read_genesis,
+    read_node_key,
 )
 from node.home.keyfiles import write_key
+from storage.errors import OpenError
 from tests.support.chain import Chain, write_batch
 from tests.support.node import make_homes
 from tests.unit.storage.builders import make_round, no_block
@@ -117,6 +123,86 @@ def test_a_recovering_node_starts_without_its_consensus_key_until_it_has_voted(
         home.count_signing_write(batch)
     with pytest.raises(HomeError, match="do not belong to one validator"):
         open_home(path)
+
+
+@pytest.fixture
+def homes(tmp_path: Path) -> list[Path]:
+    """Return the homes of two validators and an observer."""
+    network = build_network(tmp_path / "n", plan_nodes(2, 1, 26100), seed="a node")
+    return [node.home_path for node in network.nodes]
+
+
+def swap_keys(one: Path, other: Path) -> None:
+    for name in ("keys", "config.toml"):
+        (one / name).rename(one / "swapping")
+        (other / name).rename(one / name)
+        (one / "swapping").rename(other / name)
+
+
+def can_vote_at_once(path: Path) -> bool:
+    home = open_home(path)
+    home.store.close()
+    identity = home.identity_in(ValidatorSet(home.state.validators.members))
+    return identity is not None and home.session.quarantine_reason is None
+
+
+def test_validators_with_swapped_keys_start_only_once_the_keys_are_back(homes: list[Path]) -> None:
+    one, other, _ = homes
+    owner, voter = (read_node_key(path).node_id.hex() for path in (one, other))
+    assert can_vote_at_once(one)
+    swap_keys(one, other)
+    with pytest.raises(OpenError, match=f"{owner}.*{voter}.*whole home.*rejoin"):
+        open_home(one)
+    swap_keys(one, other)
+    assert can_vote_at_once(one)
+
+
+def test_a_validators_keys_do_not_start_in_a_spare_home(homes: list[Path]) -> None:
+    """A start of its own database with the spare's keys does not lock the validator out."""
+    validator, _, spare = homes
+    swap_keys(validator, spare)
+    with pytest.raises(OpenError, match="belongs to the node"):
+        open_home(spare)
+    assert not can_vote_at_once(validator)
+    swap_keys(validator, spare)
+    assert can_vote_at_once(validator)
+
+
+@pytest.mark.parametrize("is_owner", [True, False])
+def test_a_running_observer_loads_a_consensus_key_only_for_its_own_database(
+    homes: list[Path], is_owner: bool
+) -> None:
+    *_, path = homes
+    if not is_owner:
+        (path / NODE_KEY).unlink()
+        write_key(path / NODE_KEY, sha256(b"another node"), None)
+    home = open_home(path)
+    home.store.close()
+    write_key(path / VALIDATOR_KEY, sha256(b"new"), None)
+    member = home.state.validators.members[0]
+    joiner = replace(member, node_key=PublicKey(home.node_id), consensus_key=NEW.public_key)
+    assert (home.identity_in(ValidatorSet([joiner])) is not None) == is_owner
+
+
+def test_a_database_without_an_owner_takes_the_first_start_that_passes(homes: list[Path]) -> None:
+    one, other, _ = homes
+    shutil.rmtree(one / DATA)
+    (one / MARKER).unlink()
+    hidden_keys = (one / "keys").rename(one / "hidden")
+    init_home(one, rejoin=False)
+    hidden_keys.rename(one / "keys")
+
+    swap_keys(one, other)
+    hidden_key = (one / VALIDATOR_KEY).rename(one / "hidden")
+    with pytest.raises(HomeError, match="do not belong to one validator"):
+        open_home(one)
+    hidden_key.rename(one / VALIDATOR_KEY)
+    swap_keys(one, other)
+    assert can_vote_at_once(one)
+
+    swap_keys(one, other)
+    with pytest.raises(OpenError, match="belongs to the node"):
+        open_home(one)
 
 
 @pytest.mark.parametrize("later_ms", [0, 1, EXPIRY_PERIOD_MS - 1, EXPIRY_PERIOD_MS])

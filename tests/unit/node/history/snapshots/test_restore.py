@@ -37,6 +37,7 @@ from node.home.directory import (
     VALIDATOR_KEY,
     Database,
     init_home,
+    read_node_key,
 )
 from node.home.keyfiles import write_key
 from storage.chain import ChainStore
@@ -426,6 +427,16 @@ def test_only_a_validator_is_warned_about_lost_votes(
         (home / VALIDATOR_KEY).touch()
     printed = mbi(f"node restore --home {home} {file} --trust-validator-changes").out
     assert (REJOIN_ADVICE in printed) is is_validator
+
+
+def test_a_restored_database_belongs_to_the_node_key_of_its_home(
+    home: Path, file: Path, archive: Chain
+) -> None:
+    (home / NODE_KEY).parent.mkdir()
+    write_key(home / NODE_KEY, bytes(range(32)), passphrase=None)
+    mbi(f"node restore --home {home} {file} --trust-validator-changes")
+    with pytest.raises(OpenError, match=f"belongs to the node {read_node_key(home).node_id.hex()}"):
+        open_database(home / DATA, home / MARKER, archive.chain_id, voter=bytes(32))
 
 
 def test_the_first_start_after_a_restore_does_not_hash_the_records_again(
