@@ -4,6 +4,8 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 3 * * 1"
 
 permissions:
   contents: read
@@ -52,6 +54,24 @@ jobs:
         env:
           PYTHON: ${{ steps.python.outputs.python-path }}
           HYPOTHESIS_PROFILE: ci
+
+  mutation:
+    name: Mutation testing
+    # It takes too long for every change, so it runs once a week.
+    if: github.event_name == 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        id: python
+        with:
+          python-version: "3.11"
+      - run: make mutation
+        env:
+          PYTHON: ${{ steps.python.outputs.python-path }}
 
   pip-audit:
     name: Known vulnerabilities, Python ${{ matrix.python }}
