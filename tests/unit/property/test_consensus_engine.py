@@ -242,4 +242,6 @@ class AnyInput(RuleBasedStateMachine):
 
 
 TestAnyInput = AnyInput.TestCase
-TestAnyInput.settings = settings(stateful_step_count=50, max_examples=40)
+TestAnyInput.settings = settings(
+    stateful_step_count=50, max_examples=max(settings().max_examples // 5, 40)
+)
