@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
-from ledger.errors import InvalidName, InvalidSigners, WeakPublicKey
+from ledger.errors import InvalidName, InvalidOperation, InvalidSigners, WeakPublicKey
 from ledger.instruments.accounts import SetKeys
 from ledger.instruments.anchors import AnchorRecord
+from ledger.instruments.organisations import RegisterOrganisation
 from ledger.operation import Operation
 from ledger.records import KeyWeight
 from ledger.transaction import NO_SIGNATURE, decode_transaction, sign_transaction
+from ledger.validators import Chamber
 from ledger.values import PublicKey, encode
 from tests.support.chain import Chain
-from tests.support.genesis import address, make_key
-from tests.support.operations import DOCUMENT, pay
+from tests.support.genesis import address, key_weight, make_key
+from tests.support.operations import DOCUMENT, pay, recover, register
 
 CHAIN = Chain()
 OPERATIONS_INDEX = 4
@@ -53,6 +56,23 @@ def test_deferred_key_validation_marks_the_transaction_as_unvalidated() -> None:
     assert decode_transaction(CHAIN.chain_id, wire, validate_keys=False).has_unvalidated_keys
     with pytest.raises(WeakPublicKey):
         decode_transaction(CHAIN.chain_id, wire)
+
+
+@pytest.mark.parametrize(
+    "operation",
+    [
+        register("erin"),
+        recover("alice", "erin"),
+        RegisterOrganisation(None, "shop", "Shop", Chamber.COMMERCIAL, (key_weight("erin"),), 1, 1),
+    ],
+    ids=lambda operation: type(operation).__name__,
+)
+def test_thresholds_are_validated_even_if_key_validation_is_deferred(operation: Operation) -> None:
+    valid = wire_with(operation)
+    assert decode_transaction(CHAIN.chain_id, valid, validate_keys=False).has_unvalidated_keys
+    unreachable = wire_with(replace(operation, admin_threshold=2))
+    with pytest.raises(InvalidOperation, match="can never reach the threshold 2"):
+        decode_transaction(CHAIN.chain_id, unreachable, validate_keys=False)
 
 
 def test_operations_without_keys_are_validated_even_if_key_validation_is_deferred() -> None:
