@@ -7,7 +7,9 @@ from msgspec.structs import replace
 
 from ledger.crypto import sha256
 from ledger.errors import InvalidOperation
+from ledger.execution import simulate
 from ledger.instruments.settlements import (
+    BLANK_SECRET,
     Delivered,
     LegProposed,
     Locked,
@@ -18,10 +20,20 @@ from ledger.instruments.settlements import (
     Witnessed,
     settlement_id,
 )
+from ledger.operation import Operation
 from ledger.values import Amount, Digest, encode
 from tests.support.chain import Chain
 from tests.support.genesis import MYR, THB, address, make_economy
-from tests.support.operations import LOT, affirm, cancel, charge, leg, propose_settlement, title
+from tests.support.operations import (
+    LOT,
+    affirm,
+    cancel,
+    charge,
+    leg,
+    pay,
+    propose_settlement,
+    title,
+)
 
 ALICE = address("alice")
 BOB = address("bob")
@@ -140,6 +152,37 @@ def test_a_giver_that_reveals_the_secret_does_not_pay_twice(chain: Chain) -> Non
     settlement = chain.propose("alice", propose_settlement(chain.until(), PAYMENT, lock=HASH_LOCK))
     chain.expect_ok("alice", affirm(settlement, SECRET))
     assert chain.balances(MYR, "alice", "bob") == (990, 1_010)
+
+
+def simulated_code(chain: Chain, sender: str, *operations: Operation) -> str:
+    transaction = chain.transaction(sender, *operations)
+    receipt, _, _ = simulate(chain.state, transaction, chain.next_time_ms)
+    return receipt.code
+
+
+def test_the_blank_secret_opens_a_hash_lock_only_in_a_simulation(chain: Chain) -> None:
+    settlement = chain.propose("alice", propose_settlement(chain.until(), PAYMENT, lock=HASH_LOCK))
+    claim = affirm(settlement, BLANK_SECRET)
+    assert simulated_code(chain, "bob", claim) == "ok"
+    assert simulated_code(chain, "bob", pay("carol", 1), claim) == "ok"
+    chain.expect_failure("wrong_secret", "bob", claim)
+
+
+@pytest.mark.parametrize(
+    ("secret", "code"), [(SECRET, "ok"), (b"x" * 32, "wrong_secret"), (None, "not_party")]
+)
+def test_a_simulation_checks_any_other_secret_against_the_real_hash_lock(
+    chain: Chain, secret: bytes | None, code: str
+) -> None:
+    settlement = chain.propose("alice", propose_settlement(chain.until(), PAYMENT, lock=HASH_LOCK))
+    assert simulated_code(chain, "bob", affirm(settlement, secret)) == code
+
+
+def test_a_simulated_blank_secret_needs_a_settlement_with_a_hash_lock(chain: Chain) -> None:
+    request = chain.propose("bob", propose_settlement(chain.until(), PAYMENT))
+    assert simulated_code(chain, "alice", affirm(request, BLANK_SECRET)) == "wrong_secret"
+    unknown = Digest(b"u" * 32)
+    assert simulated_code(chain, "alice", affirm(unknown, BLANK_SECRET)) == "settlement_closed"
 
 
 def test_a_charged_title_is_delivered_only_with_the_chargee_as_witness(chain: Chain) -> None:
