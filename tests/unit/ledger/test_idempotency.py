@@ -79,6 +79,15 @@ def test_a_simulation_names_the_original_and_uses_no_key() -> None:
         assert f"idempotency key {key} " in message
 
 
+def test_giving_up_a_key_twice_is_not_reported_as_a_request_that_was_carried_out() -> None:
+    chain = Chain()
+    first, second = (chain.transaction("alice", idempotency_key="a") for _ in range(2))
+    chain.block(first.wire)
+    receipt, message, _ = simulate(chain.state, second, chain.next_time_ms)
+    assert receipt.code == DUPLICATE
+    assert f"given up earlier, by transaction {first.id.hex()}" in message
+
+
 # --- Export ---------------------------------------------------------------------------------------
 
 
