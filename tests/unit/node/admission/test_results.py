@@ -18,7 +18,7 @@ from ledger.instruments.accounts import SetKeys, SetStatus
 from ledger.records import AccountStatus, KeyWeight
 from ledger.transaction import TRANSACTION_TAG, DecodedTransaction, decode_transaction
 from ledger.values import PublicKey, encode
-from ledger.weight import size_weight
+from ledger.weight import IDEMPOTENCY_KEY_WEIGHT, size_weight
 from node.admission import control
 from node.admission.control import RETRY_AFTER_S
 from node.admission.keys import KeyValidator
@@ -498,8 +498,42 @@ async def test_duplicates_cost_a_client_cpu_time_but_never_pause_it(
         wires = [keyed_payment(pipeline).wire]
         (result,) = await pipeline.admission.submit(wires, on_wasted=charged_s.append)
         assert (result.status, result.original_id) == ("duplicate", original.id)
-    assert len(charged_s) == 3
+    weight = size_weight(len(original.wire)) + IDEMPOTENCY_KEY_WEIGHT
+    assert charged_s == [weight / 1_000_000] * 3
     assert not pipeline.admission.rejected
+
+
+async def test_another_request_with_a_used_key_is_rejected_and_names_the_original(
+    pipeline: Pipeline,
+) -> None:
+    original = keyed_payment(pipeline)
+    pipeline.finalize(original)
+    for amount in (2, 3):
+        conflict = keyed_payment(pipeline, amount)
+        result = await pipeline.submit(conflict.wire)
+        assert (result.status, result.code) == ("rejected", "idempotency_conflict")
+        assert (result.id, result.original_id) == (conflict.id, original.id)
+        assert original.id.hex() in str(result.detail)
+    assert pipeline.admission.rejected == {"idempotency_conflict": 2}
+
+
+async def test_a_duplicate_is_recognized_in_a_batch_with_a_pending_transaction(
+    pipeline: Pipeline,
+) -> None:
+    pipeline.finalize(keyed_payment(pipeline))
+    pending = pipeline.payment()
+    pipeline.make_pending(pending)
+    results = await pipeline.admission.submit([pending.wire, keyed_payment(pipeline).wire])
+    assert [result.status for result in results] == ["known", "duplicate"]
+
+
+async def test_a_repeat_that_has_its_own_receipt_is_reported_as_finalized(
+    pipeline: Pipeline,
+) -> None:
+    pipeline.finalize(keyed_payment(pipeline))
+    repeat = keyed_payment(pipeline)
+    pipeline.finalize(repeat)
+    assert await pipeline.submit(repeat.wire) == SubmitResult(repeat.id, "finalized")
 
 
 async def test_a_second_attempt_is_admitted_while_the_first_can_still_fail(
