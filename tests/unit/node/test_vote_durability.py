@@ -14,6 +14,7 @@ from node.errors import FatalError
 from node.home.directory import MARKER
 from node.node import Node
 from storage.signer import read_identity, read_marker
+from tests.support.engine import Net
 from tests.support.node import make_node
 
 
@@ -55,6 +56,14 @@ async def test_the_database_and_the_marker_record_each_vote_before_it_is_sent(
         ((first,), (start + 1, start + 1)),
         ((first, second), (start + 2, start + 2)),
     ]
+
+
+async def test_a_proposal_without_a_vote_is_a_signing_write(node: Node) -> None:
+    """Otherwise a database restored from a backup could propose a second block in the view."""
+    net = Net()
+    start, _ = signing_writes(node)
+    await node.runner.perform([ports.Persist(proposal=net.proposal(net.block(1)))])
+    assert signing_writes(node) == (start + 1, start + 1)
 
 
 async def test_the_marker_is_updated_only_after_the_database_write(
