@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import struct
+from pathlib import Path
 from unittest.mock import Mock, call, patch
 
+import pytest
 from msgspec.structs import replace
 
 from consensus import ports
@@ -12,10 +15,11 @@ from ledger.block import Block, block_hash
 from ledger.instruments.governance import SetValidators
 from ledger.state import State
 from ledger.validators import VoteKind
-from ledger.values import Height
+from ledger.values import Height, TimeMs
 from node.blocks.driver import Driver
 from node.blocks.pool import BlockPool, PoolBlock
-from tests.support.chain import Chain
+from node.core import clock
+from tests.support.chain import BLOCK_INTERVAL_MS, Chain
 from tests.support.genesis import make_network
 from tests.support.node import DEADLINE_S, make_core, until
 from tests.support.operations import pay
@@ -133,6 +137,21 @@ def test_an_executed_block_moves_its_ids_from_the_pools_to_the_used_ids() -> Non
     assert len(host.core.mempool) == 0
     assert list(host.pool) == []
     assert len(latencies_s) == 1
+
+
+def test_a_transaction_that_was_pending_during_a_move_of_the_clock_has_no_latency(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    host = Host()
+    moved_to_ms = host.core.now_ms()
+    path = tmp_path / "clock"
+    path.write_bytes(struct.pack("QQ", 0, moved_to_ms))
+    monkeypatch.setattr(clock, "_clock_file", None)  # Restores the system clock afterwards.
+    clock.use_clock_file(path)
+    before, after = host.chain.decoded([host.chain.anchor(), host.chain.anchor()])
+    host.core.mempool.add(before, "gov-1", TimeMs(moved_to_ms - 1))
+    host.core.mempool.add(after, "gov-1", moved_to_ms)
+    assert host.execute_block(before.wire, after.wire) == [BLOCK_INTERVAL_MS / 1000]
 
 
 def test_an_executed_block_is_reported_to_the_state_and_the_engine() -> None:
