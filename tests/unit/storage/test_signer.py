@@ -29,8 +29,10 @@ from storage.signer import (
     initialize_store,
     open_database,
     read_marker,
+    staged_database,
     write_marker,
 )
+from storage.staging import staging_path
 from tests.support.chain import Chain, write_batch
 from tests.unit.storage.builders import (
     FailingStore,
@@ -189,6 +191,32 @@ def test_a_database_whose_creation_was_interrupted_is_rejected(tmp_path: Path) -
     LevelDBStore.create(home.data).close()
     with raises_storage_error("store_missing", "creation was interrupted"):
         home.start()
+
+
+def test_a_database_can_be_created_in_an_empty_directory(tmp_path: Path) -> None:
+    home = Home(tmp_path)
+    home.data.mkdir()
+    home.create()
+    assert home.start() is None
+
+
+def test_a_database_does_not_replace_a_file(tmp_path: Path) -> None:
+    home = Home(tmp_path)
+    home.data.touch()
+    with raises_storage_error("store_exists"):
+        home.create()
+
+
+def test_a_restore_does_not_begin_while_a_database_exists(home: Home) -> None:
+    with raises_storage_error("store_exists"), staged_database(home.data, home.marker, CHAIN):
+        pytest.fail("the restore has begun")
+
+
+def test_a_start_deletes_the_files_of_an_interrupted_restore(home: Home) -> None:
+    unfinished = staging_path(home.data)
+    LevelDBStore.create(unfinished).close()
+    assert home.start() is None
+    assert not unfinished.exists()
 
 
 # --- Lost, restored and copied databases ----------------------------------------------------------
