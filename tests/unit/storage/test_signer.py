@@ -207,6 +207,17 @@ def test_a_database_does_not_replace_a_file(tmp_path: Path) -> None:
         home.create()
 
 
+def test_a_database_does_not_replace_a_mount_point(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    home = Home(tmp_path)
+    home.data.mkdir()
+    # A real mount needs privileges.
+    monkeypatch.setattr(Path, "is_mount", lambda path: path.samefile(home.data))
+    with raises_storage_error("store_is_mount_point", "symbolic link"):
+        home.create()
+
+
 def test_a_restore_does_not_begin_while_a_database_exists(home: Home) -> None:
     with raises_storage_error("store_exists"), staged_database(home.data, home.marker, CHAIN):
         pytest.fail("the restore has begun")
