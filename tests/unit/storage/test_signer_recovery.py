@@ -114,7 +114,11 @@ def test_a_vote_syncs_only_the_marker_file(chain: Chain, marker: Path, syncs: li
 
 
 def test_the_marker_has_a_fixed_size_and_is_not_executable(chain: Chain, marker: Path) -> None:
-    write_marker(marker, read_identity(chain.store, chain.chain_id))
+    previous_umask = os.umask(0)  # A strict umask would hide a wrong mode.
+    try:
+        write_marker(marker, read_identity(chain.store, chain.chain_id))
+    finally:
+        os.umask(previous_umask)
     assert marker.stat().st_size == MARKER_BYTES
     assert stat.S_IMODE(marker.stat().st_mode) & ~0o644 == 0
 
