@@ -241,7 +241,12 @@ def require_no_database(path: Path) -> None:
 
 
 def open_database(
-    path: Path, marker_path: Path, chain_id: Digest, *, voter: bytes | None = None
+    path: Path,
+    marker_path: Path,
+    chain_id: Digest,
+    *,
+    node_id: bytes | None = None,
+    has_consensus_key: bool = True,
 ) -> tuple[LevelDBStore, SignerSession]:
     """Open the database of a starting node, and compare it with the signer marker.
 
@@ -249,30 +254,35 @@ def open_database(
         path: The database directory.
         marker_path: Path of the signer marker.
         chain_id: Id of the network to which the database must belong.
-        voter: The id of the starting node if it has a consensus key, and otherwise None.
+        node_id: The id of the starting node, or None to skip the comparison with the owner.
+        has_consensus_key: Whether the node could vote. If not, it may use another node's database,
+            but must then never vote in this run.
 
     Returns:
         The open store, which the caller must close, and the ``SignerSession`` for this run.
 
     Raises:
-        OpenError: The database has another owner than ``voter``. Nothing was changed.
+        OpenError: The node could vote, and the database has another owner. Nothing was changed.
         StorageError: A restore from a snapshot is running. See also :meth:`LevelDBStore.open` and
             :func:`begin_session`.
     """
     delete_unfinished_database(path)
     store = LevelDBStore.open(path)
     try:
-        read_identity(store, chain_id)  # Another chain or schema is the more basic problem.
+        identity = read_identity(store, chain_id)
         owner = store.get(OWNER_KEY)
-        if voter is not None and owner is not None and owner != voter:
+        if node_id is None or owner is None or owner == node_id:
+            return store, begin_session(store, marker_path, chain_id)
+        if has_consensus_key:
             raise OpenError(
                 "wrong_node",
                 f"the database in {path} belongs to the node {owner.hex()}, but the keys are those "
-                f"of the node {voter.hex()}, which could contradict its earlier votes with it; "
+                f"of the node {node_id.hex()}, which could contradict its earlier votes with it; "
                 "nothing was changed. Put the right keys or the right database back. A validator "
                 f"moves only with its whole home. {replacement_advice(path)}",
             )
-        return store, begin_session(store, marker_path, chain_id)
+        # The marker is ignored, because a mismatch with it would quarantine the database's owner.
+        return store, SignerSession(marker_path, identity, _stored_quarantine_reason(store))
     except BaseException:
         store.close()
         raise
@@ -376,9 +386,12 @@ def begin_session(store: KeyValueStore, marker_path: Path, chain_id: Digest) -> 
         store.write(batch)
         write_marker(marker_path, identity, sync_directory=True)
     # The quarantine may also have begun in an earlier run, so read the reason from the database.
-    stored_reason = store.get(QUARANTINE_KEY)
-    reason = None if stored_reason is None else stored_reason.decode()
-    return SignerSession(marker_path, identity, reason)
+    return SignerSession(marker_path, identity, _stored_quarantine_reason(store))
+
+
+def _stored_quarantine_reason(store: KeyValueStore) -> str | None:
+    reason = store.get(QUARANTINE_KEY)
+    return None if reason is None else reason.decode()
 
 
 def read_identity(store: KeyValueStore, chain_id: Digest) -> DatabaseIdentity:

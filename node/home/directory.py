@@ -275,12 +275,15 @@ class OpenHome(Database):
         """The TLS identity for connections to other nodes."""
         self.node_id = self.identity.node_id
         genesis_chain_id = chain_id(self.genesis)
-        voter = self.node_id if self._consensus_keys else None
         # `session` is a `SignerSession`, which lasts for one run of the node. It counts the
         # database writes that contain this validator's votes, and records whether the node started
         # in quarantine (see `init_home`).
         store, self.session = open_database(
-            path / DATA, path / MARKER, genesis_chain_id, voter=voter
+            path / DATA,
+            path / MARKER,
+            genesis_chain_id,
+            node_id=self.node_id,
+            has_consensus_key=bool(self._consensus_keys),
         )
         try:
             cache_bytes = config.storage.state_cache_mib * 2**20

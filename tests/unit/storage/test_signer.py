@@ -63,9 +63,9 @@ class Home:
     def create(self, *, rejoin: bool = False, owner: bytes | None = None) -> None:
         create_database(self.data, self.marker, CHAIN, *FIRST, rejoin=rejoin, owner=owner)
 
-    def start(self, votes: int = 0, voter: bytes | None = None) -> str | None:
+    def start(self, votes: int = 0, node_id: bytes | None = None) -> str | None:
         """Start, write some votes and stop. Return the reason for the quarantine, if any."""
-        store, session = open_database(self.data, self.marker, CHAIN, voter=voter)
+        store, session = open_database(self.data, self.marker, CHAIN, node_id=node_id)
         for _ in range(votes):
             vote(store, session)
         store.close()
@@ -152,7 +152,7 @@ def test_a_database_with_a_wrong_identity_is_rejected_and_closed(
         batch.put(IDENTITY_KEY, msgspec.msgpack.encode(identity))
     for _ in range(2):
         with raises_storage_error(code, match):
-            home.start(voter=STRANGER)
+            home.start(node_id=STRANGER)
     assert home.marker_count() == 0
 
 
@@ -160,9 +160,9 @@ def test_only_the_owner_of_a_database_may_vote_with_it(tmp_path: Path) -> None:
     home = Home(tmp_path)
     home.create(owner=OWNER)
     with raises_storage_error("wrong_node", f"{OWNER.hex()}.*{STRANGER.hex()}"):
-        home.start(voter=STRANGER)
-    assert home.start(voter=None) is None
-    assert home.start(voter=OWNER) is None
+        home.start(node_id=STRANGER)
+    assert home.start(node_id=None) is None
+    assert home.start(node_id=OWNER) is None
 
 
 def test_another_nodes_database_is_rejected_before_it_is_compared_with_the_marker(
@@ -174,9 +174,27 @@ def test_another_nodes_database_is_rejected_before_it_is_compared_with_the_marke
     other.create(owner=OWNER)
     other.start(votes=3)
     with raises_storage_error("wrong_node"):
-        open_database(other.data, home.marker, CHAIN, voter=STRANGER)
-    assert other.start(voter=OWNER) is None
-    assert home.start(voter=STRANGER) is None
+        open_database(other.data, home.marker, CHAIN, node_id=STRANGER)
+    assert other.start(node_id=OWNER) is None
+    assert home.start(node_id=STRANGER) is None
+
+
+@pytest.mark.parametrize("rejoin", [False, True])
+def test_an_observer_with_another_nodes_database_leaves_its_quarantine_as_it_is(
+    home: Home, rejoin: bool
+) -> None:
+    """Two volumes that are mounted the wrong way round must not cost a validator its votes."""
+    other = Home(home.path / "other")
+    other.path.mkdir()
+    other.create(rejoin=rejoin, owner=OWNER)
+    reason = other.start(node_id=OWNER)
+    store, session = open_database(
+        other.data, home.marker, CHAIN, node_id=STRANGER, has_consensus_key=False
+    )
+    store.close()
+    assert (session.quarantine_reason, session.is_recovering) == (reason, rejoin)
+    assert other.start(node_id=OWNER) == reason
+    assert home.start(node_id=STRANGER) is None
 
 
 def test_the_owner_of_a_database_never_changes(home: Home) -> None:

@@ -436,7 +436,7 @@ def test_a_restored_database_belongs_to_the_node_key_of_its_home(
     write_key(home / NODE_KEY, bytes(range(32)), passphrase=None)
     mbi(f"node restore --home {home} {file} --trust-validator-changes")
     with pytest.raises(OpenError, match=f"belongs to the node {read_node_key(home).node_id.hex()}"):
-        open_database(home / DATA, home / MARKER, archive.chain_id, voter=bytes(32))
+        open_database(home / DATA, home / MARKER, archive.chain_id, node_id=bytes(32))
 
 
 def test_the_first_start_after_a_restore_does_not_hash_the_records_again(
