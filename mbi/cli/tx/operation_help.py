@@ -89,7 +89,11 @@ includes these options even if they are not required."""
 
 _FORMATS: Final[dict[Any, tuple[str, str]]] = {
     Address: ("ACCOUNT", "An address or the name of one of your keys."),
-    Amount: ("AMOUNT", "A decimal number in the units of the asset."),
+    Amount: (
+        "AMOUNT",
+        "A decimal number in the units of the asset. Append `minor` to a value from --json or the "
+        "API: with two decimals, 10050minor is 100.50.",
+    ),
     Digest: ("HASH", "64 hex digits."),
     PublicKey: ("KEY", "64 hex digits or the name of one of your keys."),
     TimeMs: ("TIME", f"Use {TIME_FORMATS}."),
@@ -192,8 +196,11 @@ def _describe_format(annotation: Any) -> tuple[str, str]:
     if get_origin(value_type) is tuple:
         item_type = get_args(value_type)[0]
         if is_structure(item_type):
-            template = " ".join(field_types(item_type)).upper()
-            return "LIST", f"A comma-separated list of '{template}'."
+            types = field_types(item_type)
+            description = f"A comma-separated list of '{' '.join(types).upper()}'."
+            if "amount" in types:
+                description += f" AMOUNT: {_FORMATS[Amount][1]}"
+            return "LIST", description
         return "LIST", f"A comma-separated list. Each item: {_describe_format(item_type)[1]}"
     if isinstance(value_type, type) and issubclass(value_type, IntEnum):
         return "CHOICE", f"{codec_for(value_type).description.capitalize()}."

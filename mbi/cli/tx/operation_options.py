@@ -4,7 +4,8 @@ An operation is one action of a transaction, such as a transfer. Each of its fie
 option. A field that is a structure, such as an asset's policy, becomes one option for each of its
 own fields. Values have these forms:
 
-* An amount is a decimal number in the units of its asset, such as ``100.50``.
+* An amount is a decimal number in the units of its asset, such as ``100.50``, or a number of
+  minor units with a suffix, such as ``10050minor``.
 * A time has one of the forms in :mod:`mbi.cli.common.units`.
 * An address or a public key can be the name of one of the user's keys.
 * A hash can be the path of a file, which is then hashed.
@@ -72,6 +73,7 @@ default of 1 would let each key take over the account."""
 
 _BOOLEAN_WORDS: Final = {"yes": "true", "no": "false"}
 _HEX_32_BYTES: Final = re.compile(r"[0-9a-fA-F]{64}")
+_MINOR_UNITS: Final = re.compile(r"([0-9]{1,19})minor")
 _PREIMAGE_BYTES: Final = 32
 """Length of the secret of a hash lock, which delays a settlement until the secret is revealed."""
 
@@ -274,13 +276,18 @@ class _ValueParser(NamedTuple):
         return structure(**{name: parser.parse(texts[name], types[name], option) for name in types})
 
     def _parse_amount(self, text: str, annotation: Any, option: str) -> int:
-        decimals = self.decimals
-        if decimals is None:
-            decimals = self.session.view.require_decimals(require_asset_id(str(self.asset)))
-        amount = minor_units(text, decimals)
+        asset = require_asset_id(str(self.asset))
         amount_min = 0 if BalanceField in (annotation, *get_args(annotation)) else 1
-        if not amount_min <= amount <= AMOUNT_MAX:
+        if match := _MINOR_UNITS.fullmatch(text):
+            amount = int(match[1])
+            limits = f"{amount_min}minor to {AMOUNT_MAX}minor"
+        else:
+            decimals = self.decimals
+            if decimals is None:
+                decimals = self.session.view.require_decimals(asset)
+            amount = minor_units(text, decimals)
             limits = f"{units_text(amount_min, decimals)} to {units_text(AMOUNT_MAX, decimals)}"
+        if not amount_min <= amount <= AMOUNT_MAX:
             raise UsageError(f"{option}: expected an amount from {limits}, got {text}")
         return amount
 
