@@ -12,16 +12,17 @@ import json
 import time
 from collections import defaultdict
 from collections.abc import Iterable
-from typing import Final
+from typing import Any, Final, get_args, get_origin
 
 from ledger.genesis import Genesis, chain_id
 from ledger.instruments.governance import VALIDATORS_MIN
-from ledger.instruments.organisations import Licence
-from ledger.json_codec import record_to_json, to_json
-from ledger.records import Account, Asset, AssetClass, Holding, Organisation, Record
+from ledger.instruments.organisations import Licence, Sandbox
+from ledger.json_codec import base_type, field_types, record_to_json, to_json
+from ledger.records import Account, Asset, AssetClass, Organisation, Record
 from ledger.validators import Chamber, Validator
-from ledger.values import TIME_MS_MAX, format_address, time_text
+from ledger.values import TIME_MS_MAX, Amount, format_address, time_text
 from mbi.cli.common.confirm import Preview, fingerprint
+from mbi.cli.common.units import asset_of, is_structure
 from mbi.localnet.network import chamber_size_advice, describe_quorum
 
 RECORDS_SHOWN_MAX: Final = 100
@@ -91,7 +92,9 @@ def _describe_organisation(genesis: Genesis, organisation: Organisation) -> dict
     records = [
         genesis.records.get(Licence.key(organisation.id, asset_class)) for asset_class in AssetClass
     ]
-    descriptions = [_describe_licence(record) for record in records if isinstance(record, Licence)]
+    descriptions = [
+        _describe_licence(genesis, record) for record in records if isinstance(record, Licence)
+    ]
     return {
         "name": organisation.name,
         "chamber": organisation.kind.name.lower(),
@@ -111,7 +114,7 @@ def _describe_status(account: Account) -> str:
     return status
 
 
-def _describe_licence(licence: Licence) -> str:
+def _describe_licence(genesis: Genesis, licence: Licence) -> str:
     """Return a licence's class, followed by any terms that differ from the defaults.
 
     The defaults are the terms that ``mbi genesis new`` gives every licence: the holder is its own
@@ -125,7 +128,8 @@ def _describe_licence(licence: Licence) -> str:
     if licence.scope != "genesis":
         details.append(f"scope {licence.scope!r}")
     if licence.sandbox is not None:
-        details.append(f"sandbox {json.dumps(to_json(licence.sandbox))}")
+        sandbox = _convert_amounts(genesis, Sandbox, to_json(licence.sandbox))
+        details.append(f"sandbox {json.dumps(sandbox)}")
     name = licence.licence_class.name.lower()
     return f"{name} ({'; '.join(details)})" if details else name
 
@@ -156,15 +160,38 @@ def _add_further_records(preview: Preview, genesis: Genesis, records_max: int | 
 
 
 def _describe_record(genesis: Genesis, key: bytes, record: Record) -> str:
-    """Return a record as JSON, with a balance or supply converted from minor units to a decimal."""
-    document = record_to_json(key, record)
-    if isinstance(record, Holding):
-        asset = genesis.records[Asset.key(document["asset"])]
-        assert isinstance(asset, Asset)
-        document["amount"] = asset.format_amount(record.amount)
-    elif isinstance(record, Asset):
-        document["supply"] = record.format_amount(record.supply)
+    """Return a record as JSON, with its amounts converted from minor units to decimals."""
+    document = _convert_amounts(genesis, type(record), record_to_json(key, record))
     return json.dumps(document, ensure_ascii=False)
+
+
+def _convert_amounts(
+    genesis: Genesis, annotation: Any, value: Any, asset_id: str | None = None
+) -> Any:
+    """Return a JSON value of the type ``annotation``, with each amount as text for people.
+
+    ``asset_id`` is the asset that an enclosing structure names, if any.
+    """
+    value_type = base_type(annotation)
+    if value is None:
+        return None
+    if value_type is Amount:
+        # A sandbox licence can name an asset that does not exist yet.
+        asset = genesis.records.get(Asset.key(asset_id)) if asset_id else None
+        if isinstance(asset, Asset):
+            return asset.format_amount(int(value))
+        return f"{value} minor units"
+    if get_origin(value_type) is tuple:
+        item_type = get_args(value_type)[0]
+        return [_convert_amounts(genesis, item_type, item, asset_id) for item in value]
+    if is_structure(value_type):
+        types = field_types(value_type)
+        asset_id = asset_of(value_type, value) or asset_id
+        return {
+            name: _convert_amounts(genesis, types.get(name), item, asset_id)
+            for name, item in value.items()
+        }
+    return value
 
 
 def _warnings(genesis: Genesis, organisations: list[Organisation]) -> list[str]:
