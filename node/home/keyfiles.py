@@ -10,6 +10,7 @@ Error messages never contain a key or a passphrase, even one that was given in p
 
 from __future__ import annotations
 
+import binascii
 import codecs
 import errno
 import os
@@ -30,6 +31,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 from ledger.crypto import SigningKey
+from ledger.values import PUBLIC_KEY_BYTES
 from node.errors import KeyFileError
 from node.home.files import create_file, replace_file
 
@@ -42,6 +44,8 @@ PASSPHRASE_BYTES_MAX: Final = 1024
 PRIVATE_FILE_MODE: Final = 0o600
 
 ACCEPTED_FORMS: Final = "an Ed25519 key in PEM, as PKCS#8 version 1 or in the OpenSSH format"
+_OPENSSH_PUBLIC_KEY_PREFIX: Final = b"\0\0\0\x0bssh-ed25519\0\0\0\x20"
+"""The bytes before an Ed25519 public key in the OpenSSH format (RFC 8709, section 4)."""
 
 
 def encode_key(seed: bytes, passphrase: bytes | None) -> bytes:
@@ -153,6 +157,25 @@ def read_key(path: Path, passphrase: bytes | None, *, require_encryption: bool =
         kind = type(key).__name__.removesuffix("PrivateKey").lstrip("_")
         raise KeyFileError("key_file_algorithm", path, f"contains a {kind} key; expected Ed25519")
     return key.private_bytes_raw()
+
+
+def peek_public_key(path: Path) -> bytes | None:
+    """Return the public key of a key file, or None if that needs a passphrase or a token.
+
+    The OpenSSH format stores the public key in the clear, even in an encrypted file. Nothing
+    authenticates it there, so use the result only to recognize mistakes.
+
+    Raises:
+        KeyFileError: The file is unusable.
+    """
+    if not is_encrypted(path):
+        return open_key(path, passphrase=None).public_key
+    content = _read_private_file(path)
+    if not content.startswith(b"-----BEGIN OPENSSH "):
+        return None
+    _, _, body, *_ = content.split(b"-----")
+    _, _, rest = binascii.a2b_base64(body).partition(_OPENSSH_PUBLIC_KEY_PREFIX)
+    return rest[:PUBLIC_KEY_BYTES] or None
 
 
 def is_encrypted(path: Path) -> bool:

@@ -27,6 +27,7 @@ from node.home.keyfiles import (
     is_encrypted,
     is_hardware_key,
     open_key,
+    peek_public_key,
     read_key,
     read_passphrase_file,
     write_key,
@@ -138,6 +139,18 @@ class KeyStore:
                     names[format_address(address_of(key.public_key))] = path.stem
                     names[key.public_key.hex()] = path.stem
         return names
+
+    def find(self, public_key: bytes) -> str | None:
+        """Return the name of the key in the directory that has this public key, or None.
+
+        This never prompts, so it skips keys in hardware. It also skips unusable files.
+        """
+        with contextlib.suppress(UsageError):  # The directory may be unknown or deleted.
+            for path in self.paths():
+                with contextlib.suppress(KeyFileError):
+                    if peek_public_key(path) == public_key:
+                        return path.stem
+        return None
 
     def _open_without_prompt(self, path: Path) -> SigningKey | None:
         try:

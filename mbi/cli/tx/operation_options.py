@@ -32,6 +32,7 @@ from typing import Any, Final, NamedTuple, TypeVar, get_args, get_origin
 from msgspec import structs
 from msgspec.structs import FieldInfo
 
+from ledger.crypto import SigningKey
 from ledger.errors import InvalidField, quote_input
 from ledger.instruments.assets import CreateAsset, SetAsset
 from ledger.instruments.freezes import FreezeAccount
@@ -148,9 +149,11 @@ def parse_operation(
 
     Raises:
         LedgerError: A value does not fit its field, or the operation breaks a rule.
-        MbiError: An amount or a time is malformed, an asset's decimals are unknown, or an option
-            that depends on another one is missing.
+        MbiError: An amount or a time is malformed, an asset's decimals are unknown, an option
+            that depends on another one is missing, or an option contains a private key.
     """
+    for text in option_texts.values():
+        _reject_private_keys(session, text or "")
     asset = asset_of(operation_type, option_texts)
     values: dict[str, Any] = {}
     parser = _ValueParser(session, asset, is_repeatable=is_repeatable)
@@ -357,6 +360,7 @@ def _expand_shorthand(session: Session, text: str, value_type: Any) -> str:
 
 def resolve_public_key(session: Session, text: str) -> str:
     """Return the text if it is a public key in hex, or else the public key of the named key."""
+    _reject_private_keys(session, text)
     if _HEX_32_BYTES.fullmatch(text):
         return text.lower()
     if not session.keys.has(text):
@@ -365,6 +369,20 @@ def resolve_public_key(session: Session, text: str) -> str:
             f"({session.keys.describe()})"
         )
     return session.keys.open(text).public_key.hex()
+
+
+def _reject_private_keys(session: Session, text: str) -> None:
+    """Raise :class:`UsageError` if an option's text contains one of the user's private keys.
+
+    A private key looks like a public key or a hash, and a transaction would publish it.
+    """
+    for digits in _HEX_32_BYTES.findall(text):
+        if name := session.keys.find(SigningKey(bytes.fromhex(digits)).public_key):
+            raise UsageError(
+                f"an option contains the private key of your key {name}, so nothing was done; "
+                "for a public key, give the key's name. Remove this command from your shell's "
+                "history"
+            )
 
 
 def resolve_hash(text: str) -> str:
