@@ -636,9 +636,9 @@ export class Client {
     const { body } = encodeBody(schema, chainId, key, transaction);
     const tx = hex(pack([...body, [new Uint8Array(SIGNATURE_BYTES)]]));
     const simulation = await this.request("/v1/transactions/simulate", { tx });
-    if (!simulation.would_succeed) throw withheld(simulation.code, simulation.detail);
     const status = await this.#status();
     if (!status.ready) throw withheld("not_ready", status.reason);
+    if (!simulation.would_succeed) throw withheld(simulation.code, simulation.detail);
     for (const claim of operations.filter(isClaim)) {
       const { settlement } = await this.request(`/v1/settlements/${claim.settlement}`);
       if (hex(await digest("SHA-256", unhex(claim.secret))) !== settlement.lock) {
@@ -695,7 +695,9 @@ export class Client {
         // The node has pruned the blocks that could hold the transaction, but it keeps used keys.
         isPruned = error.status === 410;
         const isRejection = error.status >= 400 && error.status < 500 && !isPruned;
-        mayBeAccepted ||= !isRejection;
+        // A node that is behind has not accepted the transaction. A proxy's 503 proves nothing.
+        const isDeferred = error.status === 503 && error.type === "/problems/not_ready";
+        mayBeAccepted ||= !isRejection && !isDeferred;
       }
       const isFinal = ["finalized", "failed"].includes(outcome.status);
       if (isFinal || CONCLUSIVE_CODES.includes(outcome.code)) return outcome;

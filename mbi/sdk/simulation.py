@@ -125,11 +125,11 @@ def check_claims(pool: NodePool, transaction: Transaction) -> Steps[None]:
     simulation = yield from simulate(pool, transaction)
     if simulation["code"] in _EARLIER_CODES:
         return  # The secret is already public, and the caller needs the outcome.
-    if not simulation["would_succeed"]:
-        raise _withheld(transaction, simulation["code"], simulation["detail"])
     status = yield from pool.get("/v1/status")
     if not status["ready"]:
         raise NotReady(f"the node is not ready, so the secret was not sent: {status['reason']}")
+    if not simulation["would_succeed"]:
+        raise _withheld(transaction, simulation["code"], simulation["detail"])
     now_ms = max(status["now_ms"], time.time_ns() // 1_000_000)  # Either clock may be behind.
     for claim in claims(transaction.decoded).values():
         terms = yield from _claimed_terms(pool, claim)

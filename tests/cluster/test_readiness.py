@@ -14,11 +14,13 @@ import tomli_w
 from ledger.crypto import SigningKey
 from mbi.errors import ExitCode
 from mbi.localnet.processes import child_environment
+from tests.cluster.api import Response
 from tests.cluster.clock import WallClock
 from tests.cluster.cluster import Cluster, Node
 from tests.cluster.membership import Membership
 from tests.cluster.programs import MBI
 from tests.cluster.waiting import DEADLINE_S, wait_until
+from tests.support.wallet import Wallet
 from tests.unit.mbi.commands import mbi, mbi_json
 
 HOUR_S: Final = 3600
@@ -183,3 +185,47 @@ def test_commands_do_not_present_a_stale_node_as_current(
         ):
             assert "out of date" in mbi(line).err
         mbi("status")
+
+
+@pytest.mark.usefixtures("user")
+def test_a_stale_node_gives_no_rejection_that_catching_up_could_reverse(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with Cluster.build(tmp_path / "net", validators=1) as cluster:
+        validator, observer = cluster.nodes
+        observer.start()  # Without its validator.
+        observer.wait_for("/v1/status", state="starting")
+        alice = cluster.wallet()
+        stranger = SigningKey(b"s" * 32)
+        payment = [cluster.payment()]
+        unregistered = Wallet(alice.chain_id, [stranger]).sign(payment)
+        new_key = Wallet(alice.chain_id, [stranger], alice.sender).sign(payment)
+        too_far = alice.sign(payment, valid_for_s=3600)
+
+        def post(path: str, document: object) -> Response:
+            body = json.dumps(document).encode()
+            return observer.api.request("POST", path, body, Content_Type="application/json")
+
+        single = post("/v1/transactions", {"tx": unregistered.wire.hex()})
+        assert (single.status, single.document["code"]) == (503, "not_ready")
+        assert single.headers["Retry-After"] == "1"
+        wires = [item.wire.hex() for item in (unregistered, new_key, too_far, alice.sign(payment))]
+        batch = post("/v1/transactions/batch", wires)
+        assert batch.status == 200
+        assert [(item["code"], item["retry_after_s"]) for item in batch.document["items"]] == [
+            ("not_ready", 1),
+            ("not_ready", 1),
+            ("valid_until_too_far", None),
+            (None, None),
+        ]
+
+        monkeypatch.setenv("MBI_NODE", observer.entry.http)
+        monkeypatch.setenv("MBI_KEYS", str(cluster.network.accounts_directory))
+        mbi("keys new mary --unencrypted")
+        for options in ("--from mary --asset issuer/MYR", "--from alice --asset issuer/NEW"):
+            mbi(f"tx send {options} --to bob --amount 1", ExitCode.UNREACHABLE)
+
+        validator.start()
+        observer.wait_ready()
+        single = post("/v1/transactions", {"tx": unregistered.wire.hex()})
+        assert (single.status, single.document["code"]) == (422, "account_unknown")

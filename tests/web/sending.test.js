@@ -590,3 +590,24 @@ test("an outside signer's secret is guarded too, without an additional signature
   await checkHashLockGuard(signer);
   assert.equal(signer.signatures, 7); // Two proposals and five claims.
 });
+
+test("only a node's own 503 shows that it did not accept a transaction", async (context) => {
+  const proxy = await startProxy(context, client.url);
+  const stranger = await newKey();
+  const cases = [
+    [{ type: "/problems/not_ready", code: "not_ready" }, "account_unknown"],
+    [{ code: "not_ready" }, "outcome_unknown"],
+  ];
+  for (const [problem, code] of cases) {
+    let isFirst = true;
+    proxy.intercept = (request, response, pass) => {
+      if (request.method !== "POST" || !isFirst) return pass();
+      isFirst = false;
+      response.writeHead(503, { "Retry-After": "0" }).end(JSON.stringify(problem));
+    };
+    // The call for a proxy's 503 ends only at its timeout.
+    const timeoutMs = code === "outcome_unknown" ? 3000 : 30_000;
+    const sent = new Client(proxy.url, { timeoutMs }).send(stranger, stranger.address, [payment("1")]);
+    await assert.rejects(sent, { code });
+  }
+});

@@ -125,6 +125,11 @@ class NodeView:
                 self._responses[path] = None
         return self._responses.get(path)
 
+    def _require_current(self) -> None:
+        """Raise ``NotReady`` if the node is so far behind that a missing record proves nothing."""
+        if not self.require_node()["ready"]:
+            self._client.get("/readyz/reads")
+
     @property
     def window_ms(self) -> int:
         """The network's validity window: a transaction is valid for this long before it expires.
@@ -177,6 +182,7 @@ class NodeView:
                     f"the file lacks the terms of {settlement}, or they were changed, and "
                     f"{self.offline_reason}; build the draft on a machine that reaches a node"
                 )
+            self._require_current()
             raise OperationFailed(
                 f"settlement_closed: the node says that {settlement} has ended or does not exist, "
                 "so nothing was signed"
@@ -210,6 +216,7 @@ class NodeView:
                 f"the decimals of {asset} are unknown, because {self.offline_reason}; "
                 f"choose another node with --node URL, or {remedy}"
             )
+        self._require_current()
         raise UsageError(
             f"there is no asset {asset}, so its decimals are unknown; check the id with "
             f"`mbi asset list`, or if the asset will be created later, {remedy}"

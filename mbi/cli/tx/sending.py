@@ -270,6 +270,8 @@ def send(
         return
     if dry_run or simulate_first:
         simulation = request_simulation(session, unsigned)
+        if not simulation["would_succeed"]:
+            require_current(session)  # It might succeed once the node has caught up.
         _require_success(simulation, unsigned)
         if dry_run:
             _check_claims(session, unsigned, secret_is_public=secret_is_public)

@@ -4,7 +4,8 @@ A submitted transaction goes to *admission* (``node.admission``), which checks i
 mempool of pending transactions. The name ``wire`` stands for a transaction's encoded bytes.
 
 A node that has *pruned* (deleted) its old blocks cannot tell whether a very old transaction was
-executed. It then reports the code ``pruned``, and not a rejection.
+executed. It then reports the code ``pruned``, and not a rejection. Likewise, a node that may
+be out of date reports ``not_ready`` in place of a rejection that catching up could reverse.
 """
 
 from __future__ import annotations
@@ -16,12 +17,31 @@ from typing import Annotated, Any, Final, Literal
 import msgspec
 from aiohttp import web
 from msgspec import Meta
+from msgspec.structs import replace
 
+from ledger.errors import (
+    AccountFrozen,
+    AccountSuspended,
+    AccountUnknown,
+    InsufficientSignatures,
+    TooLarge,
+    ValidUntilTooFar,
+)
 from ledger.json_codec import hex_to_bytes
-from ledger.values import Digest
+from ledger.records import VALIDITY_WINDOW_MS_MAX
+from ledger.values import Digest, name_of
+from node.admission.control import RETRY_AFTER_S
 from node.admission.queue import SubmitResult
+from node.health.readiness import failure_summary
 from node.http.limits.connection import CONNECTION
-from node.http.problems import HeightNotReached, InvalidBody, InvalidParameter, Problem, Pruned
+from node.http.problems import (
+    HeightNotReached,
+    InvalidBody,
+    InvalidParameter,
+    NotReady,
+    Problem,
+    Pruned,
+)
 from node.http.request_body import read_body, read_json
 from node.http.routing import (
     MSGPACK_TYPE,
@@ -42,6 +62,11 @@ PRUNED_DETAIL: Final = (
     "the transaction is older than the history that this node retains, so it may have been "
     "executed; look up its id on a node that keeps the complete history before you sign it again"
 )
+STATE_DEPENDENT_CODES: Final = frozenset(
+    error.code
+    for error in (AccountUnknown, AccountSuspended, AccountFrozen, InsufficientSignatures, TooLarge)
+)
+"""The rejections by ``AdmissionRules`` that depend on accounts or on the network's parameters."""
 
 
 # --- Request bodies -------------------------------------------------------------------------------
@@ -194,12 +219,40 @@ async def submit_for_client(
     # `connection.job` is the object that accounts for the connection's CPU time, and identifies it.
     source = connection.job if connection.client.is_trusted else connection.client.name
     results = await node.admission.submit(wires, source, on_wasted=connection.job.charge_later)
-    if any(result.original_id for result in results):
+    refused = [result for result in results if result.code]
+    if any(_depends_on_state(node, result) for result in refused):
+        results = _defer_if_stale(node, results)
+    if any(result.original_id for result in refused):
         # The client will look up the original, whose block may still be being written. A timeout
         # is no error, because other transactions of the batch may have been accepted.
         with suppress(HeightNotReached):
             await wait_for_height(node, node.state.height)
     return results
+
+
+def _depends_on_state(node: Node, result: SubmitResult) -> bool:
+    """Return whether a result is a rejection that a later block could reverse."""
+    if result.id is None:  # The bytes were not decoded, so the state played no part.
+        return False
+    if result.code == ValidUntilTooFar.code:
+        return node.state.parameters.validity_window_ms < VALIDITY_WINDOW_MS_MAX
+    return result.code in STATE_DEPENDENT_CODES
+
+
+def _defer_if_stale(node: Node, results: list[SubmitResult]) -> list[SubmitResult]:
+    """Make the rejections that depend on the state temporary, if ``/readyz/reads`` fails."""
+    reason = failure_summary(node.readiness.assess().read_checks)
+    if reason is None:
+        return results
+
+    def defer(result: SubmitResult) -> SubmitResult:
+        detail = (
+            f"{reason}, so the transaction was not accepted; submit it again later, or to another "
+            f"node. As of block {node.state.height}, it would be rejected: {result.detail}"
+        )
+        return replace(result, code=name_of(NotReady), detail=detail, retry_after_s=RETRY_AFTER_S)
+
+    return [defer(result) if _depends_on_state(node, result) else result for result in results]
 
 
 def _to_outcome(node: Node, result: SubmitResult) -> Outcome:
