@@ -22,6 +22,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import closing
+from functools import cached_property
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -32,6 +33,7 @@ from ledger.errors import LedgerError
 from ledger.execution import execute_genesis
 from ledger.genesis import Genesis, chain_id, genesis_block, parse_genesis, successor_genesis
 from ledger.merkle import History
+from ledger.records import HOLDING_ASSET_OFFSET, Holding
 from ledger.state import ENCODED_CACHE_BYTES, State
 from ledger.transaction import DecodedTransaction, decode_transaction, peek_expiry_and_id
 from ledger.validators import Validator, ValidatorSet
@@ -373,6 +375,20 @@ class OpenHome(Database):
         except OSError as error:  # The setting is not quoted, because it may be the seed itself.
             raise HomeError(f"keys.faucet_seed_file cannot be read: {error.strerror}") from None
         return SigningKey(bytes.fromhex(seed))
+
+    @cached_property
+    def faucet_asset(self) -> str | None:
+        """The asset of which the genesis gives the faucet the most minor units, or None."""
+        if self.genesis.faucet is None:
+            return None
+        prefix = Holding.prefix + self.genesis.faucet
+        holdings = [
+            (record.amount, key[HOLDING_ASSET_OFFSET:].decode())
+            for key, record in self.genesis.records.items()
+            if isinstance(record, Holding) and key.startswith(prefix)
+        ]
+        _, asset = max(holdings, default=(0, None))
+        return asset
 
 
 def read_node_key(home: Path) -> Identity:

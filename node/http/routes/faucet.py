@@ -7,13 +7,15 @@ from typing import Final
 
 from aiohttp import web
 from msgspec import Struct
+from msgspec.structs import replace
 
+from ledger.errors import InsufficientBalance
 from ledger.instruments.accounts import RegisterAccount, address_of
 from ledger.instruments.assets import Transfer
 from ledger.operation import Operation
-from ledger.records import HOLDING_ASSET_OFFSET, Holding, KeyWeight
+from ledger.records import KeyWeight
 from ledger.transaction import sign_transaction
-from ledger.values import Address, Amount, AmountField, AssetField, PublicKey
+from ledger.values import Address, Amount, AmountField, AssetField, PublicKey, format_address
 from node.core.clock import now_ms
 from node.http.problems import InvalidBody, NotFound
 from node.http.request_body import json_body
@@ -39,7 +41,7 @@ class FaucetRequest(Struct):
     """An Ed25519 public key. The faucet pays the account whose address is derived from this key,
     and first registers it if necessary."""
     asset: AssetField | None = None
-    """The asset id. The default is the first asset that the faucet holds."""
+    """The asset id. The default is the asset of which the genesis gives the faucet the most."""
 
 
 class FaucetPayment(ResponseModel):
@@ -67,7 +69,11 @@ async def faucet(node: Node, request: web.Request, body: FaucetRequest) -> Fauce
     recipient = address_of(body.public_key) if body.public_key else body.address
     if recipient is None or (body.public_key and body.address):
         raise InvalidBody("the request must contain either an address or a public_key")
-    asset = body.asset or _first_asset(node, faucet_address)
+    asset = body.asset or node.home.faucet_asset
+    if asset is None:
+        raise InvalidBody(
+            "the request must name an asset, because the genesis gives the faucet none"
+        )
 
     # With `source=None`, an operation acts for the transaction's sender, which is the faucet.
     operations: list[Operation] = []
@@ -98,13 +104,13 @@ async def faucet(node: Node, request: web.Request, body: FaucetRequest) -> Fauce
     if result.id is None or result.status == "rejected":
         raise rejection_problem(result)
     outcome = await wait_for_outcome(node, result.id, FAUCET_WAIT_S)
+    if outcome.code == InsufficientBalance.code:
+        detail = (
+            f"the faucet has less than {body.amount} minor units of {asset}; ask for less, or pay "
+            f"more to its account {format_address(faucet_address)}"
+        )
+        outcome = replace(outcome, detail=detail)
     return FaucetPayment(address=recipient, asset=asset, amount=body.amount, outcome=outcome)
-
-
-def _first_asset(node: Node, address: Address) -> str:
-    """Return the id of the first asset that an account holds, or "" if it holds none."""
-    holding_key = next(node.state.keys(Holding.prefix + address), b"")
-    return holding_key[HOLDING_ASSET_OFFSET:].decode()
 
 
 class DevelopmentAccount(ResponseModel):

@@ -36,6 +36,7 @@ from node.http.routes.submission import BATCH_TRANSACTIONS_MAX
 from node.http.routing import ROUTES
 from tests.support.genesis import key_weight
 from tests.support.operations import register
+from tests.support.wallet import operation
 from tests.unit.node.http.conftest import JSON, Served
 from tests.unit.waiting import DEADLINE_S, until, wait_until
 
@@ -254,6 +255,25 @@ def test_json_with_too_many_values_is_not_parsed_on_any_route(
         assert not parse.called
         served.api.request("POST", path, b"[]", **JSON)
         assert parse.called
+
+
+def test_faucet_keeps_its_default_asset_and_names_itself_when_it_is_empty(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(faucet, "FAUCET_WAIT_S", DEADLINE_S)
+    issuer = served.wallet("issuer")
+    faucet_address = format_address(served.wallet("faucet").sender)
+    asset = {"asset": "issuer/AAA", "name": "First", "asset_class": "commodity", "decimals": 0}
+    asset |= {"issuer": format_address(issuer.sender), "policy": {}}
+    mint = {"asset": "issuer/AAA", "to": faucet_address, "amount": "1"}
+    signed = issuer.sign([operation("create_asset", asset), operation("mint", mint)])
+    assert served.submit(signed.wire)["status"] == "finalized"
+
+    request = {"address": served.bob, "amount": "2"}
+    assert served.post("/dev/faucet", request).document["asset"] == "issuer/MYR"
+    outcome = served.post("/dev/faucet", request | {"asset": "issuer/AAA"}).document["outcome"]
+    assert "the faucet has less than 2 minor units of issuer/AAA" in outcome["detail"]
+    assert faucet_address in outcome["detail"]
 
 
 def test_faucet_registers_an_account_for_a_new_key(
