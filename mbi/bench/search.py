@@ -149,10 +149,13 @@ class Search:
             estimate_per_s = self._best_per_s * CONFIRMATION_HEADROOM
             limit = self._funded // CONFIRMATIONS_MAX
         reserve = 2 * load  # For the transactions that are in flight when the stage ends.
+        size_max = max(1, min(self._plan.batch, load // REQUESTS_IN_FLIGHT_MIN))
+        # Only whole requests are sent, so their size must divide the load.
+        request_size = max(size for size in range(1, size_max + 1) if load % size == 0)
         stage = Stage(
             duration_s=duration_s,
             transactions=min(limit, int(estimate_per_s * duration_s) + reserve),
-            request_size=max(1, min(self._plan.batch, load // REQUESTS_IN_FLIGHT_MIN)),
+            request_size=request_size,
             concurrency=load,
             is_probe=is_probe,
             latency_limit_s=latency_limit_s,

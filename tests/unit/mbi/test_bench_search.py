@@ -65,6 +65,7 @@ def search(
             recording.succeeded_s = {0: light_latency_s}
             return recording
         (probes if stage.is_probe else confirmations).append(stage.concurrency)
+        assert stage.concurrency % stage.request_size == 0, "fewer would be in flight"
         latency_s = stage.concurrency / throughput(stage)
         numbers = range(int(throughput(stage) * max(2.0, latency_s)))
         recording.due_s = dict.fromkeys(numbers, 0.0)
