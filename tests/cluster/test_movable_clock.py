@@ -50,7 +50,10 @@ def test_clock_moves_on_all_nodes_until_the_network_is_reset(tmp_path: Path) -> 
         wait_until("the clocks are compared", lambda: has_clock_offsets(first))
         assert all(abs(peer["clock_offset_ms"]) < DAY_MS for peer in first.peers().values())
 
-        assert post(observer, "/dev/clock", now_ms=0).document["now_ms"] >= moved["now_ms"]
+        repeated = post(observer, "/dev/clock", now_ms=before["now_ms"])
+        assert repeated.document["now_ms"] >= moved["now_ms"]
+        in_seconds = post(observer, "/dev/clock", now_ms=moved["now_ms"] // 1000)
+        assert (in_seconds.status, "not seconds" in in_seconds.document["detail"]) == (400, True)
         assert post(observer, "/dev/clock", now_ms=10**13).document["code"] == "invalid_body"
         back = mbi(f"localnet advance 2020-01-01T00:00Z --node {first.entry.http}", code=2)
         assert "cannot move back" in back.err

@@ -22,10 +22,11 @@ from mbi.errors import UsageError
 
 PLAUSIBLE_TIMES_MS: Final = range(946_684_800_000, 7_258_118_400_000)
 """The years 2000 to 2199. A time outside them is a mistake, such as a Unix time in seconds."""
-TIME_FORMATS: Final = (
-    "a date (2030-12-31, which ends at midnight UTC), a time with its offset "
-    "(2030-12-31T17:00+08:00), or a duration from now (30d, 12h, 10m)"
+START_FORMATS: Final = (
+    "a time with its offset (2030-12-31T17:00+08:00), or a duration from now (30d, 12h, 10m)"
 )
+"""The forms of a time that starts a period."""
+TIME_FORMATS: Final = f"a date (2030-12-31, which ends at midnight UTC), {START_FORMATS}"
 
 _DURATION: Final = re.compile(r"(\d{1,6}) ?(s|m|h|d|days?)", re.ASCII)
 _UNIT_MS: Final = {"s": 1000, "m": 60_000, "h": 3_600_000, "d": DAY_MS}
@@ -60,7 +61,7 @@ def parse_time(text: str, option: str, now_ms: int, *, is_start: bool = False) -
         hint = "; a plain number counts milliseconds, not seconds" if text.isdecimal() else ""
         raise UsageError(
             f"{option}: {quote_input(text)} is not between the years 2000 and 2199{hint}; "
-            f"use {TIME_FORMATS}"
+            f"use {_formats(is_start=is_start)}"
         )
     return TimeMs(time_ms)
 
@@ -68,6 +69,10 @@ def parse_time(text: str, option: str, now_ms: int, *, is_start: bool = False) -
 def is_relative_time(text: str) -> bool:
     """Return whether a text is a duration from now, and so means a later time at each use."""
     return _DURATION.fullmatch(text) is not None
+
+
+def _formats(*, is_start: bool) -> str:
+    return START_FORMATS if is_start else TIME_FORMATS
 
 
 def _parse_iso_time(text: str, option: str, *, is_start: bool) -> int:
@@ -78,7 +83,7 @@ def _parse_iso_time(text: str, option: str, *, is_start: bool) -> int:
         moment = datetime.fromisoformat(text)
     except ValueError as error:
         raise UsageError(
-            f"{option}: {quote_input(text)} is not a time; use {TIME_FORMATS}"
+            f"{option}: {quote_input(text)} is not a time; use {_formats(is_start=is_start)}"
         ) from error
     if moment.tzinfo is None:
         example = moment.isoformat(timespec="seconds")

@@ -14,6 +14,7 @@ from ledger.instruments.anchors import AnchorRecord
 from ledger.transaction import sign_transaction
 from ledger.values import ZERO_DIGEST, Height, TimeMs, time_text
 from node.core import clock
+from node.http.periods import YEAR_2000_MS
 from node.http.problems import InvalidBody, NotFound, NotReady
 from node.http.request_body import json_body
 from node.http.routes.submission import submit_for_client
@@ -50,13 +51,18 @@ async def move_clock(node: Node, request: web.Request, body: ClockRequest) -> Cl
     """Move the clock of a local development network forward.
 
     All nodes of the network move together. The response is sent once a block with the new time is
-    final. The clock never moves back, so an earlier time changes nothing. The route exists only on
-    nodes that have the setting `dev.clock_file`.
+    final. The clock never moves back, so an earlier time changes nothing. A time before the year
+    2000 is rejected, because it is probably in seconds. The route exists only on nodes that have
+    the setting `dev.clock_file`.
     """
     if not clock.is_movable():
         raise NotFound(
             "this node's clock cannot be moved; only a network that `mbi dev` or `mbi localnet` "
             "runs outside containers has a movable clock"
+        )
+    if body.now_ms < YEAR_2000_MS:
+        raise InvalidBody(
+            f"$.now_ms: {body.now_ms} is before the year 2000; expected milliseconds, not seconds"
         )
     if body.now_ms > CLOCK_MS_MAX:
         raise InvalidBody(
