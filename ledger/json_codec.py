@@ -67,6 +67,8 @@ _DECIMAL = re.compile(r"0|[1-9][0-9]{0,19}", re.ASCII)
 _INTEGER_DIGITS_MAX: Final = 20
 """The number of digits of 2^64 - 1. Longer numbers are rejected because they are slow to parse."""
 
+_AMOUNT_UNIT: Final = 'in minor units (with two decimals, 12.50 is "1250")'
+
 SAFE_INTEGER_MAX: Final = 2**53 - 1
 """The largest integer that all JSON parsers read exactly."""
 
@@ -297,7 +299,9 @@ def parse_hex(text: object, path: str, size: int) -> bytes:
 
 
 def _describe_decimal(minimum: int, maximum: int, unit: str) -> str:
-    return f"a decimal string from {minimum} to {maximum} {unit}".rstrip()
+    if unit:  # For an amount, "decimal" would suggest a decimal point.
+        return f"a string of digits from {minimum} to {maximum}, {unit}"
+    return f"a decimal string from {minimum} to {maximum}"
 
 
 def _describe_hex(size: int) -> str:
@@ -339,7 +343,7 @@ def codec_for(annotation: Any) -> Codec:
     if annotation is Address:
         return _ADDRESS_CODEC
     if annotation in (Amount, Nonce):
-        return _decimal_codec(limits, "minor units" if annotation is Amount else "")
+        return _decimal_codec(limits, _AMOUNT_UNIT if annotation is Amount else "")
     if annotation in (int, TimeMs):
         return _integer_codec(limits)
     if isinstance(annotation, NewType):

@@ -136,7 +136,7 @@ def test_changing_any_field_changes_the_chain_id(path: str, value: object) -> No
             "7",
             "bank/MYR: the amounts held differ from the supply by 2993",
         ),
-        ("records.holdings.0.amount", 1000, "$.records.holdings[0].amount: expected a decimal"),
+        ("records.holdings.0.amount", 1000, "$.records.holdings[0].amount: expected a string"),
         (
             "records.holdings.0.amount",
             "1001",

@@ -79,14 +79,15 @@ def test_an_operation_survives_a_json_round_trip() -> None:
         ({"to": "mbi1"}, "$.to: expected an address of 42 characters"),
         ({"to": ["x"] * 10**5}, "$.to: expected an address mbi1..., got list"),
         ({"asset": "x" * 111}, "$.asset: expected text of 1 to 110 characters"),
-        ({"amount": 5}, "$.amount: expected a decimal string"),
+        ({"amount": 5}, "$.amount: expected a string of digits"),
         (
             {"amount": "0"},
-            f"$.amount: expected a decimal string from 1 to {AMOUNT_MAX} minor units",
+            f"$.amount: expected a string of digits from 1 to {AMOUNT_MAX}, in minor units",
         ),
         (
             {"amount": 10**4_000},
-            f"$.amount: expected a decimal string from 1 to {AMOUNT_MAX} minor units, got int",
+            f"$.amount: expected a string of digits from 1 to {AMOUNT_MAX}, in minor units "
+            '(with two decimals, 12.50 is "1250"), got int',
         ),
         ({"source": 5}, "$.source: expected an address"),
     ],

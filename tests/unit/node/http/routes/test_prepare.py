@@ -161,7 +161,10 @@ def anchor_of(reference: str) -> dict[str, str]:
         ({"idempotency_key": "invoice 17"}, "$.idempotency_key"),
         ({"idempotencyKey": "a"}, "unknown field"),
         ({"operations": [anchor_of("not valid")]}, "reference"),
-        ({"operations": [{"type": "burn", "asset": "issuer/MYR", "amount": 5}]}, "decimal string"),
+        (
+            {"operations": [{"type": "burn", "asset": "issuer/MYR", "amount": 5}]},
+            "string of digits",
+        ),
         (
             {"operations": [anchor_of("a"), LICENCE_IN_SECONDS]},
             "[1].until_ms: 1830268799 is before",
