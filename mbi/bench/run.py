@@ -62,6 +62,8 @@ class Benchmark:
         """The measurements of each stage that has started."""
         self.first_height = 0
         """Height of the first block that can contain transactions of the load."""
+        self.absent_validators: list[str] = []
+        """The names of an existing network's validators that did not vote before the load."""
         self.is_interrupted = False
         """Whether the user stopped the run."""
         self.error: MbiError | None = None
@@ -92,6 +94,9 @@ class Benchmark:
         funding = fund_accounts(self.target, self._funder, self._keys, self.plan.initial_balance)
         self._run_with_progress("funding", funding)
         self.first_height = self._next_height()
+        if not self.target.nodes:  # The exit of a temporary node is reported with its cause.
+            validators = self.target.client.get("/v1/consensus")["validators"]
+            self.absent_validators = [item["name"] for item in validators if not item["voting"]]
         if self.plan.stage is None:
             self._progress.note("searching for the capacity, which takes about a minute")
             Search(self.plan, self._run_search_stage).run()
