@@ -224,6 +224,8 @@ def test_a_stale_node_gives_no_rejection_that_catching_up_could_reverse(
         mbi("keys new mary --unencrypted")
         for options in ("--from mary --asset issuer/MYR", "--from alice --asset issuer/NEW"):
             mbi(f"tx send {options} --to bob --amount 1", ExitCode.UNREACHABLE)
+        keeps_limits = "set_asset --asset issuer/MYR --issuer issuer --is-paused no"
+        mbi(f"tx op {keeps_limits} --from issuer", ExitCode.UNREACHABLE)
 
         validator.start()
         observer.wait_ready()

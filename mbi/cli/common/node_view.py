@@ -125,9 +125,9 @@ class NodeView:
                 self._responses[path] = None
         return self._responses.get(path)
 
-    def _require_current(self) -> None:
-        """Raise ``NotReady`` if the node is so far behind that a missing record proves nothing."""
-        if not self.require_node()["ready"]:
+    def reject_stale_node(self) -> None:
+        """Raise ``NotReady`` if there is a node, and its records may be out of date."""
+        if self.status is not None and not self.status["ready"]:
             self._client.get("/readyz/reads")
 
     @property
@@ -182,7 +182,7 @@ class NodeView:
                     f"the file lacks the terms of {settlement}, or they were changed, and "
                     f"{self.offline_reason}; build the draft on a machine that reaches a node"
                 )
-            self._require_current()
+            self.reject_stale_node()
             raise OperationFailed(
                 f"settlement_closed: the node says that {settlement} has ended or does not exist, "
                 "so nothing was signed"
@@ -216,7 +216,7 @@ class NodeView:
                 f"the decimals of {asset} are unknown, because {self.offline_reason}; "
                 f"choose another node with --node URL, or {remedy}"
             )
-        self._require_current()
+        self.reject_stale_node()
         raise UsageError(
             f"there is no asset {asset}, so its decimals are unknown; check the id with "
             f"`mbi asset list`, or if the asset will be created later, {remedy}"

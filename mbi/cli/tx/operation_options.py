@@ -216,6 +216,7 @@ def _parse_nested(
 
 
 def _current_policy(parser: _ValueParser, omitted: list[OptionField]) -> AssetPolicy:
+    parser.session.view.reject_stale_node()  # An outdated policy would undo later changes.
     response = parser.session.view.get(f"/v1/assets/{require_asset_id(str(parser.asset))}")
     if response is None:
         flags = ", ".join(option.flag for option in omitted)
