@@ -20,7 +20,7 @@ from tests.cluster.cluster import Cluster, Node
 from tests.cluster.membership import Membership
 from tests.cluster.programs import MBI
 from tests.cluster.waiting import DEADLINE_S, wait_until
-from tests.support.wallet import Wallet
+from tests.support.wallet import Wallet, operation
 from tests.unit.mbi.commands import mbi, mbi_json
 
 HOUR_S: Final = 3600
@@ -222,10 +222,18 @@ def test_a_stale_node_gives_no_rejection_that_catching_up_could_reverse(
         monkeypatch.setenv("MBI_NODE", observer.entry.http)
         monkeypatch.setenv("MBI_KEYS", str(cluster.network.accounts_directory))
         mbi("keys new mary --unencrypted")
-        for options in ("--from mary --asset issuer/MYR", "--from alice --asset issuer/NEW"):
-            mbi(f"tx send {options} --to bob --amount 1", ExitCode.UNREACHABLE)
-        keeps_limits = "set_asset --asset issuer/MYR --issuer issuer --is-paused no"
-        mbi(f"tx op {keeps_limits} --from issuer", ExitCode.UNREACHABLE)
+        mbi("member new bank --name Bank --kind commercial --home bank --address a:1 --unencrypted")
+        for line in (
+            "tx send --to bob --amount 1 --asset issuer/MYR --from mary",
+            "tx send --to bob --amount 1 --asset issuer/NEW --from alice",
+            "tx op set_asset --asset issuer/MYR --issuer issuer --is-paused no --from issuer",
+            f"tx op affirm_settlement --settlement {'11' * 32} --from alice --yes",
+            "member admit bank.toml --from mary --yes",
+        ):
+            mbi(line, ExitCode.UNREACHABLE)
+        claim = operation("affirm_settlement", {"settlement": "11" * 32, "secret": "22" * 32})
+        Path("claim.json").write_text(json.dumps({"tx": alice.sign([claim]).wire.hex()}))
+        assert "secret was not sent" in mbi("tx submit claim.json", ExitCode.UNREACHABLE).err
 
         validator.start()
         observer.wait_ready()

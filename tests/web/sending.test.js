@@ -611,3 +611,12 @@ test("only a node's own 503 shows that it did not accept a transaction", async (
     await assert.rejects(sent, { code });
   }
 });
+
+test("a claim is not refused on the word of a node that is not ready", async (context) => {
+  const proxy = await startProxy(context, client.url);
+  const status = { ...(await client.request("/v1/status")), ready: false, reason: "it is behind" };
+  proxy.intercept = (request, response, pass) =>
+    request.url === "/v1/status" ? response.end(JSON.stringify(status)) : pass();
+  const claim = { type: "affirm_settlement", settlement: "11".repeat(32), secret: "22".repeat(32) };
+  await assert.rejects(new Client(proxy.url).send(key, key.address, [claim]), { code: "not_ready" });
+});
