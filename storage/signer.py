@@ -277,7 +277,7 @@ def open_database(
             raise OpenError(
                 "wrong_node",
                 f"the database in {path} belongs to the node {owner.hex()}, but the keys are those "
-                f"of the node {node_id.hex()}, which could contradict its earlier votes with it; "
+                f"of the node {node_id.hex()}. With this database, that node could vote twice, so "
                 "nothing was changed. Put the right keys or the right database back. A validator "
                 f"moves only with its whole home. {replacement_advice(path)}",
             )

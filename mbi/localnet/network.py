@@ -371,8 +371,8 @@ def load_network(directory: Path) -> LocalNetwork:
             raise msgspec.ValidationError("it has no nodes, or a node has an invalid name")
     except FileNotFoundError as error:
         raise UsageError(
-            f"there is no local network in {directory}; name its directory with --dir DIR, "
-            "or create one with: " + command_line("localnet", "init", "--dir", directory)
+            f"there is no local network in {directory}; select another directory with "
+            "--dir DIR, or create one with: " + command_line("localnet", "init", "--dir", directory)
         ) from error
     except (msgspec.DecodeError, RecursionError) as error:
         raise UsageError(

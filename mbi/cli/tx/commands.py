@@ -142,9 +142,9 @@ def tx() -> None:
       mbi tx sign partial.json --from bob --out signed.json
       mbi tx submit signed.json --wait
 
-    Amounts are decimal numbers, such as 100.50. Write a value from --json or the API, which counts
-    minor units, as in 10050minor. A FILE argument of "-" means stdin. Submitting the same signed
-    transaction again is always safe, because it is executed at most once.
+    Amounts are decimal numbers, such as 100.50. A value from --json or the API counts minor units,
+    so append "minor" to it, as in 10050minor. A FILE argument of "-" means stdin. Submitting the
+    same signed transaction again is always safe, because it is executed at most once.
     """
 
 
