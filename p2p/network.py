@@ -12,7 +12,7 @@ import asyncio
 import logging
 import socket
 from collections import Counter
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field
 from secrets import SystemRandom
 from time import monotonic
@@ -203,11 +203,10 @@ class Network:
                     self._tasks = None
         finally:
             listener.close()
-            channels = list(self.channels)
-            for channel in channels:
-                channel.close(ChannelError("shutting_down", "the node is stopping"))
-            for channel in channels:
-                await channel.socket_closed.wait()
+            # A socket closes within `tls_close_s`. If the event loop fails to report that, an
+            # endless wait would hide the error that is being raised, and keep a failed node alive.
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._close_channels(), 2 * self.limits.tls_close_s)
 
     def leave(self, code: str, detail: str) -> None:
         """Close all connections, and neither dial nor accept another one.
@@ -547,6 +546,13 @@ class Network:
 
     def _send_batch(self, peers: Iterable[Peer], batch: _GossipBatch) -> None:
         self._send_to_all(peers, TransactionBatch(tuple(batch.wires)), Priority.TRANSACTIONS)
+
+    async def _close_channels(self) -> None:
+        channels = list(self.channels)
+        for channel in channels:
+            channel.close(ChannelError("shutting_down", "the node is stopping"))
+        for channel in channels:
+            await channel.socket_closed.wait()
 
     def _remove_peer(self, peer: Peer) -> None:
         del self._peers[peer.peer_id]
