@@ -127,18 +127,18 @@ async def dial(owner: ChannelOwner, peer: Peer, identity: Identity) -> Channel:
     """
     assert peer.config.port is not None
     address = join_host_port(peer.config.host, peer.config.port)
-    limits = owner.limits
     try:
         context = identity.client_context()
-        sock = await _connect_tcp(peer, limits.dial_s)
-        _, channel = await asyncio.get_running_loop().create_connection(
-            lambda: Channel(owner, address, peer),
-            sock=sock,
-            ssl=context,
-            server_hostname="",  # A peer is identified by its key, not by a host name.
-            ssl_handshake_timeout=limits.tls_handshake_s,
-            ssl_shutdown_timeout=limits.tls_close_s,
-        )
+        sock = await _connect_tcp(peer, owner.limits.dial_s)
+        # The handshake has its own task, which is never cancelled. If uvloop's `create_connection`
+        # is cancelled at the wrong moment, it closes the socket without calling `connection_lost`.
+        handshake = asyncio.create_task(_connect_tls(owner, sock, address, peer, context))
+        try:
+            await asyncio.wait([handshake])
+        except asyncio.CancelledError:
+            await _abandon_handshake(handshake, sock)
+            raise
+        return handshake.result()
     except ssl.SSLCertVerificationError as error:
         detail = (
             f"the node at {address} does not have the key {peer.peer_id.hex()}; check the address "
@@ -148,7 +148,37 @@ async def dial(owner: ChannelOwner, peer: Peer, identity: Identity) -> Channel:
     except OSError as error:
         detail = _describe_dial_error(error, peer.config.host, address)
         raise ChannelError("dial_failed", detail) from error
+
+
+async def _connect_tls(
+    owner: ChannelOwner, sock: socket.socket, address: str, peer: Peer, context: ssl.SSLContext
+) -> Channel:
+    try:
+        _, channel = await asyncio.get_running_loop().create_connection(
+            lambda: Channel(owner, address, peer),
+            sock=sock,
+            ssl=context,
+            server_hostname="",  # A peer is identified by its key, not by a host name.
+            ssl_handshake_timeout=owner.limits.tls_handshake_s,
+            ssl_shutdown_timeout=owner.limits.tls_close_s,
+        )
+    except OSError:
+        # uvloop closes the descriptor, but does not tell `sock` if the first write has failed.
+        # `sock` would later close the same number again, which may then belong to another file.
+        sock.detach()
+        raise
     return channel
+
+
+async def _abandon_handshake(handshake: asyncio.Task[Channel], sock: socket.socket) -> None:
+    """End a handshake without cancelling it, and close its channel if it has succeeded."""
+    with suppress(OSError):  # The connection may have ended already.
+        sock.shutdown(socket.SHUT_RD)  # The handshake fails instead of waiting for the peer.
+    while not handshake.done():
+        with suppress(asyncio.CancelledError):  # A stop can cancel the dial a second time.
+            await asyncio.wait([handshake])
+    with suppress(OSError):
+        handshake.result().close(ChannelError("shutting_down", "the dial was cancelled"))
 
 
 async def _connect_tcp(peer: Peer, timeout_s: float) -> socket.socket:
