@@ -36,7 +36,6 @@ EXPOSED_HEADERS: Final = (
 )
 """The response headers that the pages of an allowed origin may read."""
 _LOOPBACK_ORIGIN: Final = re.compile(r"https?://(localhost|127\.0\.0\.1|\[::1\])(:[0-9]{1,5})?")
-_LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 
 log = logging.getLogger("node.http")
 
@@ -124,12 +123,11 @@ def add_headers(node: Node, request: web.BaseRequest, response: web.StreamRespon
 
 def _may_call_across_origins(node: Node, origin: str) -> bool:
     """Return whether the pages of another site may call the API, and read its responses."""
-    config = node.home.config.http
-    if origin in config.allowed_origins:
+    if origin in node.home.config.http.allowed_origins:
         return True
-    # A developer's own web application runs on another port of the same machine.
-    is_local_development = node.genesis.dev and config.host in _LOOPBACK_HOSTS
-    return is_local_development and _LOOPBACK_ORIGIN.fullmatch(origin) is not None
+    # A developer's own web application runs on another port of the same machine. The node's
+    # listening address does not show this, because in a container it is always 0.0.0.0.
+    return node.genesis.dev and _LOOPBACK_ORIGIN.fullmatch(origin) is not None
 
 
 def _is_preflight(request: web.BaseRequest) -> bool:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from functools import partial
 from typing import Final
 
 import pytest
 
+from tests.cluster.api import Api
 from tests.cluster.waiting import wait_until
 from tests.deploy.docker.compose import NODES, ComposeNetwork
 from tests.deploy.docker.transactions import finalize_transfer, is_finalized, wait_final
@@ -50,6 +52,28 @@ def test_transaction_posted_to_the_published_port_is_final_on_every_node(
     height = network.get(f"/v1/transactions/{identifier}").document["height"]
     blocks = [network.get_inside(service, f"/v1/blocks/{height}").document for service in NODES]
     assert len({block["hash"] for block in blocks}) == 1
+
+
+@pytest.mark.parametrize(
+    ("origin", "is_allowed"),
+    [
+        ("http://localhost:5173", True),
+        ("http://127.0.0.1:3000", True),
+        ("http://[::1]:8080", True),
+        ("https://shop.example", False),
+    ],
+)
+def test_only_local_pages_may_call_the_published_port(
+    network: ComposeNetwork, origin: str, is_allowed: bool
+) -> None:
+    with closing(Api(f"http://127.0.0.1:{network.port}")) as api:
+        read = api.request("GET", "/v1/status", Origin=origin)
+        preflight = api.request(
+            "OPTIONS", "/v1/transactions", Origin=origin, Access_Control_Request_Method="POST"
+        )
+    assert (read.status, preflight.status) == ((200, 204) if is_allowed else (403, 403))
+    for response in (read, preflight):
+        assert response.headers["Access-Control-Allow-Origin"] == (origin if is_allowed else None)
 
 
 def test_sample_economy_is_created_once(network: ComposeNetwork) -> None:

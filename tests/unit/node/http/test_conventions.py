@@ -166,10 +166,11 @@ def test_responses_errors_and_streams_have_cors_headers(served: Served, path: st
         ("http://localhost.evil.example", True, "127.0.0.1", False),
         ("http://localhost:80@evil.example", True, "127.0.0.1", False),
         ("http://localhost:5173", False, "127.0.0.1", False),
-        ("http://localhost:5173", True, "192.0.2.1", False),
+        ("http://localhost:5173", True, "192.0.2.1", True),
+        ("http://192.0.2.1:5173", True, "192.0.2.1", False),
     ],
 )
-def test_local_pages_may_call_only_a_development_node_on_loopback(
+def test_local_pages_may_call_only_a_development_node(
     served: Served,
     monkeypatch: pytest.MonkeyPatch,
     origin: str,
