@@ -55,7 +55,7 @@ from ledger.values import (
 )
 from mbi.cli.common.base import Session, require_asset_id
 from mbi.cli.common.units import asset_of, is_relative_time, is_structure, parse_time
-from mbi.errors import UsageError
+from mbi.errors import NotReady, UsageError
 from mbi.sdk.requests import minor_units
 
 OPTION_DEFAULTS: Final = {
@@ -216,12 +216,19 @@ def _parse_nested(
 
 
 def _current_policy(parser: _ValueParser, omitted: list[OptionField]) -> AssetPolicy:
-    parser.session.view.reject_stale_node()  # An outdated policy would undo later changes.
-    response = parser.session.view.get(f"/v1/assets/{require_asset_id(str(parser.asset))}")
+    view = parser.session.view
+    asset = require_asset_id(str(parser.asset))
+    flags = ", ".join(option.flag for option in omitted)
+    # An outdated policy would undo later changes, and /readyz/reads tolerates a minute of them.
+    if view.status is not None and not view.status["ready"]:
+        raise NotReady(
+            f"the node is not ready ({view.status['reason']}), so its policy of {asset} may be "
+            f"out of date; ask another node with --node URL, or also specify {flags}"
+        )
+    response = view.get(f"/v1/assets/{asset}")
     if response is None:
-        flags = ", ".join(option.flag for option in omitted)
         raise UsageError(
-            f"the current policy of {parser.asset} could not be read from a node; "
+            f"the current policy of {asset} could not be read from a node; "
             f"check the id and the node, or also specify {flags}"
         )
     return from_json(AssetPolicy, response["asset"]["policy"])
