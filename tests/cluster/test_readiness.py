@@ -209,6 +209,8 @@ def test_a_stale_node_gives_no_rejection_that_catching_up_could_reverse(
         single = post("/v1/transactions", {"tx": unregistered.wire.hex()})
         assert (single.status, single.document["code"]) == (503, "not_ready")
         assert single.headers["Retry-After"] == "1"
+        assert "cannot tell whether another has" in single.document["detail"]
+        assert "the same bytes" in single.document["detail"]
         wires = [item.wire.hex() for item in (unregistered, new_key, too_far, alice.sign(payment))]
         batch = post("/v1/transactions/batch", wires)
         assert batch.status == 200

@@ -247,8 +247,9 @@ def _defer_if_stale(node: Node, results: list[SubmitResult]) -> list[SubmitResul
 
     def defer(result: SubmitResult) -> SubmitResult:
         detail = (
-            f"{reason}, so the transaction was not accepted; submit it again later, or to another "
-            f"node. As of block {node.state.height}, it would be rejected: {result.detail}"
+            f"{reason}, so this node has not accepted the transaction, and cannot tell whether "
+            "another has; you may send the same bytes again, later or to another node. "
+            f"As of block {node.state.height}, it would be rejected: {result.detail}"
         )
         return replace(result, code=name_of(NotReady), detail=detail, retry_after_s=RETRY_AFTER_S)
 
