@@ -63,6 +63,8 @@ class KeyStore:
         self._passphrase_file = passphrase_file
         self._keys: dict[Path, SigningKey] = {}
         """Cache of opened keys, so that the user is prompted only once per key."""
+        self._names_by_public_key: dict[bytes, str] | None = None
+        """Cache of :meth:`find`, or None if the directory has yet to be read."""
 
     @property
     def directory(self) -> Path:
@@ -133,24 +135,30 @@ class KeyStore:
         This never prompts, so it omits an encrypted key that has not been opened.
         """
         names: dict[str, str] = {}
-        with contextlib.suppress(UsageError):  # The directory may be unknown or deleted.
-            for path in self.paths():
-                if _KEY_NAME.fullmatch(path.stem) and (key := self._open_without_prompt(path)):
-                    names[format_address(address_of(key.public_key))] = path.stem
-                    names[key.public_key.hex()] = path.stem
+        for path in self._reachable_paths():
+            if _KEY_NAME.fullmatch(path.stem) and (key := self._open_without_prompt(path)):
+                names[format_address(address_of(key.public_key))] = path.stem
+                names[key.public_key.hex()] = path.stem
         return names
 
     def find(self, public_key: bytes) -> str | None:
         """Return the name of the key in the directory that has this public key, or None.
 
-        This never prompts, so it skips keys in hardware. It also skips unusable files.
+        This never prompts, so it skips keys in hardware. It also skips what it cannot read.
         """
-        with contextlib.suppress(UsageError):  # The directory may be unknown or deleted.
-            for path in self.paths():
-                with contextlib.suppress(KeyFileError):
-                    if peek_public_key(path) == public_key:
-                        return path.stem
-        return None
+        if self._names_by_public_key is None:
+            self._names_by_public_key = {}
+            for path in self._reachable_paths():
+                with contextlib.suppress(KeyFileError, OSError):
+                    if found := peek_public_key(path):
+                        self._names_by_public_key.setdefault(found, path.stem)
+        return self._names_by_public_key.get(public_key)
+
+    def _reachable_paths(self) -> list[Path]:
+        try:
+            return self.paths()
+        except (UsageError, OSError):  # The directory may be unknown, deleted or inaccessible.
+            return []
 
     def _open_without_prompt(self, path: Path) -> SigningKey | None:
         try:
@@ -177,6 +185,7 @@ class KeyStore:
         passphrase = self._read_passphrase(name, is_new=True) if is_encrypted else None
         create_directory(path.parent, mode=0o700)
         write_key(path, seed, passphrase)
+        self._names_by_public_key = None
         return path
 
     def _require_path(self, name: str) -> Path:
