@@ -36,6 +36,8 @@ KEYS_DEFAULT: Final = "~/.local/share/mbi/keys"
 TIMEOUT_MAX_S: Final = 30 * 24 * 3600
 """Largest accepted timeout. More than 30 days is certainly a mistake."""
 HELP_SETTINGS: Final = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
+MINOR_UNITS_ADVICE: Final = "write an amount in minor units without a space, as in 731minor"
+"""Advice for a malformed amount. A user who dropped the word "minor" would pay far too much."""
 
 _PathText = Annotated[str, Meta(pattern=r"^[^\x00]*$")]
 """A path. TOML can express a null character, which no path may contain."""
@@ -191,7 +193,14 @@ class LocalCommand(click.Command):
             args = ["--help"]
         if not ctx.resilient_parsing:  # Shell completion parses unfinished command lines.
             self._reject_repeated_options(ctx, args)
-        return super().parse_args(ctx, args)
+        has_detached_unit = "minor" in args  # Parsing consumes the list.
+        try:
+            return super().parse_args(ctx, args)
+        except click.UsageError as error:
+            if not has_detached_unit:
+                raise
+            problem = error.format_message().rstrip(".")
+            raise click.UsageError(f"{problem}; {MINOR_UNITS_ADVICE}", ctx) from error
 
     def _reject_repeated_options(self, ctx: click.Context, args: list[str]) -> None:
         """Reject a repeated single-value option. By default, click silently uses the last value."""

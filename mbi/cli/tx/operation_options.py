@@ -53,7 +53,7 @@ from ledger.values import (
     time_text,
     units_text,
 )
-from mbi.cli.common.base import Session, require_asset_id
+from mbi.cli.common.base import MINOR_UNITS_ADVICE, Session, require_asset_id
 from mbi.cli.common.units import asset_of, is_relative_time, is_structure, parse_time
 from mbi.errors import NotReady, UsageError
 from mbi.sdk.requests import minor_units
@@ -279,9 +279,8 @@ class _ValueParser(NamedTuple):
         types = field_types(structure)
         words = _split_fields(text, tuple(types))
         if len(words) != len(types):
-            raise UsageError(
-                f"{option}: expected '{' '.join(types).upper()}', got {quote_input(text)}"
-            )
+            problem = f"{option}: expected '{' '.join(types).upper()}', got {quote_input(text)}"
+            raise UsageError(f"{problem}; {MINOR_UNITS_ADVICE}" if "minor" in words else problem)
         texts = dict(zip(types, words, strict=True))
         parser = self.inside(structure, texts)
         return structure(**{name: parser.parse(texts[name], types[name], option) for name in types})
@@ -296,7 +295,10 @@ class _ValueParser(NamedTuple):
             decimals = self.decimals
             if decimals is None:
                 decimals = self.session.view.require_decimals(asset)
-            amount = minor_units(text, decimals)
+            try:
+                amount = minor_units(text, decimals)
+            except UsageError as error:
+                raise UsageError(f"{error}; {MINOR_UNITS_ADVICE}") from error
             limits = f"{units_text(amount_min, decimals)} to {units_text(AMOUNT_MAX, decimals)}"
         if not amount_min <= amount <= AMOUNT_MAX:
             raise UsageError(f"{option}: expected an amount from {limits}, got {text}")
