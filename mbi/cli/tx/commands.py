@@ -422,7 +422,9 @@ def _write_signed(
     summary = {"id": decoded.id.hex(), "missing_signers": missing, **details}
     terms = session.view.terms_for(decoded.transaction.operations) if missing else ()
     write_file(session, signed_document(decoded.wire, terms), out, summary)
-    progress = f"still to sign: {', '.join(missing)}" if missing else "fully signed"
+    progress = "all listed signers have signed"  # Their weight may still be too low.
+    if missing:
+        progress = f"still to sign: {', '.join(missing)}"
     until = time_text(decoded.transaction.until_ms)
     session.output.note(f"transaction {decoded.id.hex()}, valid until {until}, {progress}")
 
