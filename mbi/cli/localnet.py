@@ -29,18 +29,18 @@ from ledger.values import grouped_units_text, time_text
 from mbi.cli.common.base import (
     KEY_OPTIONS,
     PATH,
-    TIMEOUT_OPTION,
     LocalCommand,
     LocalGroup,
     MbiCommand,
     Session,
+    timeout_option,
 )
 from mbi.cli.common.confirm import YES_OPTION, confirm
 from mbi.cli.common.keystore import KeyStore
 from mbi.cli.common.output import Output, escape_controls, print_stream_line
 from mbi.cli.common.signals import has_signal_arrived, interrupt_on_signals
 from mbi.cli.common.units import parse_time
-from mbi.errors import OperationFailed, UsageError, command_line
+from mbi.errors import OperationFailed, OutcomeUnknown, Unreachable, UsageError, command_line
 from mbi.localnet import processes, sample
 from mbi.localnet.builder import add_node, build_network, keep_or_build_network, reset_network
 from mbi.localnet.compose import (
@@ -76,6 +76,9 @@ POLL_INTERVAL_S: Final = 0.2
 LOG_LINES_DEFAULT: Final = 50
 STATUS_COLUMNS: Final = ("name", "role", "chamber", "state", "height", "pid", "http")
 
+READY_TIMEOUT_OPTION: Final = timeout_option(
+    f"How long to wait for the nodes.  [default: {processes.READY_TIMEOUT_S:g}]"
+)
 NETWORK_OPTIONS: Final = (
     click.Option(["--validators"], default=4, help="Number of validators."),
     click.Option(
@@ -255,7 +258,7 @@ def compose(
     session.output.note(f"start the network with: {cd_prefix}docker compose up -d --build")
 
 
-@localnet.command(params=[TIMEOUT_OPTION])
+@localnet.command(params=[READY_TIMEOUT_OPTION])
 @_network_option
 def start(session: Session, network: LocalNetwork) -> None:
     """Start or resume all nodes and wait until they are ready."""
@@ -387,7 +390,7 @@ def _select_node(session: Session, directory: Path | None) -> None:
     session.flags["node"] = running[0].http
 
 
-@localnet.command(cls=MbiCommand, params=[*KEY_OPTIONS])
+@localnet.command(cls=MbiCommand, params=[*KEY_OPTIONS, READY_TIMEOUT_OPTION])
 def populate(session: Session) -> None:
     r"""Add the sample economy of `mbi dev` to a running development network.
 
@@ -473,7 +476,7 @@ def _stop_kill_or_pause_node(
     session.output.result(document, f"node {node.name} {new_state}")
 
 
-@node_group.command("start", params=[TIMEOUT_OPTION])
+@node_group.command("start", params=[READY_TIMEOUT_OPTION])
 @_node_argument
 @click.option("--no-wait", is_flag=True, help="Do not wait until the node is ready.")
 def node_start(session: Session, name: str, network: LocalNetwork, no_wait: bool) -> None:
@@ -488,7 +491,7 @@ def node_start(session: Session, name: str, network: LocalNetwork, no_wait: bool
     session.output.result(processes.node_status(node), f"node {name} started")
 
 
-@node_group.command("add", params=[TIMEOUT_OPTION])
+@node_group.command("add", params=[READY_TIMEOUT_OPTION])
 @_node_argument
 def node_add(session: Session, name: str, network: LocalNetwork) -> None:
     r"""Create a node with new keys and start it.
@@ -546,8 +549,16 @@ def _warn_of_edited_genesis(output: Output, network: LocalNetwork) -> None:
 
 
 def _wait_ready(session: Session, nodes: Sequence[NodeEntry]) -> None:
-    with session.output.busy("waiting until the nodes are ready"):
-        processes.wait_ready(nodes, session.wait_timeout_s(processes.READY_TIMEOUT_S))
+    timeout_s = session.wait_timeout_s(processes.READY_TIMEOUT_S)
+    try:
+        with session.output.busy("waiting until the nodes are ready"):
+            processes.wait_ready(nodes, timeout_s)
+    except Unreachable as error:
+        advice = "repeat the command with --timeout SECONDS"
+        if len(nodes) == 1:  # The commands for one node fail if they are repeated.
+            wait = command_line("wait", "--node", nodes[0].http, "--timeout", "SECONDS")
+            advice = f"run: {wait}"
+        raise Unreachable(f"{error}; no node was stopped; to wait longer, {advice}") from error
 
 
 def _stop_nodes(session: Session, nodes: Sequence[NodeEntry]) -> list[str]:
@@ -577,7 +588,7 @@ def _print_status(session: Session, network: LocalNetwork) -> None:
 # --- mbi dev --------------------------------------------------------------------------------------
 
 
-@click.command(params=[*NETWORK_OPTIONS, TIMEOUT_OPTION], cls=LocalCommand)
+@click.command(params=[*NETWORK_OPTIONS, READY_TIMEOUT_OPTION], cls=LocalCommand)
 @click.option(
     "--ready-file",
     type=PATH,
@@ -633,6 +644,9 @@ def dev(
                 output.document(document)
                 _print_banner(output, network, links)
                 _report_exits_until_stopped(output, network, children)
+    except (Unreachable, OutcomeUnknown) as error:
+        advice = 'add --timeout SECONDS, or run: make dev ARGS="--timeout SECONDS"'
+        raise type(error)(f"{error}; to wait longer, {advice}") from error
     finally:
         shutil.rmtree(directory, ignore_errors=True)
         if written_file is not None:

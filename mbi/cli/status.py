@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import click
 
-from mbi.cli.common.base import LocalCommand, MbiCommand, Session
+from mbi.cli.common.base import LocalCommand, MbiCommand, Session, timeout_option
 from mbi.errors import MbiError, NotReady, OutcomeUnknown, Unreachable, UsageError
 from mbi.results import Json
 from mbi.versions import dependency_versions, installed_version
@@ -54,7 +54,9 @@ def _missing_peers(session: Session) -> list[Json] | None:
     return [peer for peer in peers if not peer["connected"]]
 
 
-@click.command(cls=MbiCommand)
+@click.command(
+    cls=MbiCommand, params=[timeout_option(f"How long to wait.  [default: {WAIT_TIMEOUT_S:g}]")]
+)
 @click.option(
     "--height", type=click.IntRange(min=0), help="Wait until the node has executed this block."
 )

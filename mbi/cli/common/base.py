@@ -206,8 +206,9 @@ class LocalCommand(click.Command):
         """Reject a repeated single-value option. By default, click silently uses the last value."""
         # The parser's third result lists each parameter once for every time that it was given.
         _, _, occurrences = self.make_parser(ctx).parse_args(list(args))
+        settings = {option.name for option in (*NODE_OPTIONS, *KEY_OPTIONS)}
         for option in occurrences:
-            if not isinstance(option, click.Option) or option in (*NODE_OPTIONS, *KEY_OPTIONS):
+            if not isinstance(option, click.Option) or option.name in settings:
                 continue
             is_repeatable = option.multiple or option.is_flag
             if occurrences.count(option) > 1 and not is_repeatable:
@@ -219,7 +220,9 @@ class MbiCommand(LocalCommand):
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
-        self.params += NODE_OPTIONS
+        # A command that waits declares its own --timeout, whose help has another default.
+        declared = {parameter.name for parameter in self.params}
+        self.params += [option for option in NODE_OPTIONS if option.name not in declared]
 
 
 class MbiGroup(LocalCommand, click.Group):
@@ -248,6 +251,11 @@ def _setting_option(flag: str, setting: str, metavar: str, help_text: str) -> cl
     return click.Option(names, metavar=metavar, expose_value=False, callback=store, help=help_text)
 
 
+def timeout_option(help_text: str) -> click.Option:
+    """Return ``--timeout`` with the help of one command; see :meth:`Session.wait_timeout_s`."""
+    return _setting_option("--timeout", "timeout", "SECONDS", help_text)
+
+
 def _enable_json(context: click.Context, _: click.Parameter, value: bool) -> None:
     if value:
         context.ensure_object(Session).output.is_json = True
@@ -260,11 +268,8 @@ JSON_OPTION: Final = click.Option(
     callback=_enable_json,
     help="Print the result as JSON. Other messages go to stderr.",
 )
-TIMEOUT_OPTION: Final = _setting_option(
-    "--timeout",
-    "timeout",
-    "SECONDS",
-    "How long to wait for a response.  [env: MBI_TIMEOUT; default: 10]",
+TIMEOUT_OPTION: Final = timeout_option(
+    "How long to wait for a response.  [env: MBI_TIMEOUT; default: 10]"
 )
 NODE_OPTIONS: Final = (
     _setting_option(

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from mbi.cli.common.base import MbiCommand, Session
+from mbi.cli.common.base import MbiCommand, Session, timeout_option
 from mbi.cli.common.output import Output
 from mbi.cli.common.signals import interrupt_on_signals
 from mbi.cli.operator.home_options import force_option, setup_options
@@ -60,7 +60,10 @@ class SnapshotRejected(IntegrityViolation):
         super().__init__(f"the snapshot was rejected: {cause}. No database was created; {advice}")
 
 
-@click.command(cls=MbiCommand)
+@click.command(
+    cls=MbiCommand,
+    params=[timeout_option(f"How long to wait for a busy node.  [default: {BUSY_TIMEOUT_S:g}]")],
+)
 @click.argument("source", metavar="URL|FILE|-")
 @setup_options
 @click.option(

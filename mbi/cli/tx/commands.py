@@ -52,6 +52,7 @@ from mbi.cli.common.base import (
     MbiCommand,
     MbiGroup,
     Session,
+    timeout_option,
 )
 from mbi.cli.common.confirm import YES_OPTION, Preview, confirm
 from mbi.cli.common.effects import (
@@ -77,6 +78,7 @@ from mbi.cli.tx.sending import (
     MEMO_OPTION,
     SECRET_IS_PUBLIC_OPTION,
     SENDER_OPTION,
+    WAIT_TIMEOUT_S,
     advice_after_waiting,
     look_up,
     missing_signers,
@@ -589,7 +591,7 @@ def _print_status(session: Session, document: Json) -> None:
     _print_as_result(session, contents)
 
 
-@tx.command("wait")
+@tx.command("wait", params=[timeout_option(f"How long to wait.  [default: {WAIT_TIMEOUT_S:g}]")])
 @click.argument("transaction_id", metavar="ID")
 def wait_final(session: Session, transaction_id: str) -> None:
     r"""Wait until a transaction is final.

@@ -38,7 +38,7 @@ from ledger.values import (
     time_text,
 )
 from mbi.cli.common.attribution import has_given_up_key
-from mbi.cli.common.base import KEY_OPTIONS, OFFLINE_OPTIONS, Session, path_segment
+from mbi.cli.common.base import KEY_OPTIONS, OFFLINE_OPTIONS, Session, path_segment, timeout_option
 from mbi.cli.common.confirm import YES_OPTION, Preview, confirm
 from mbi.cli.common.effects import (
     add_operations,
@@ -120,6 +120,10 @@ def sending_options(*, require_signers: bool = True) -> list[click.Parameter]:
             is_flag=True,
             help="Wait until the transaction's window opens, and then until it is final, "
             f"for {WAIT_TIMEOUT_S:g} s or --timeout.",
+        ),
+        timeout_option(
+            "How long to wait for a response (by default MBI_TIMEOUT, or 10), and with --wait, "
+            f"for the window (no limit) and for finality ({WAIT_TIMEOUT_S:g})."
         ),
         click.Option(
             ["--dry-run"], is_flag=True, help="Show what would happen, without submitting."
