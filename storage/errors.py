@@ -13,13 +13,20 @@
 from __future__ import annotations
 
 import shlex
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from ledger.errors import PicklableError, StateUnreadable
 from ledger.values import time_text
 
 if TYPE_CHECKING:
     from pathlib import Path
+
+MARKER_ADVICE: Final = (
+    "If signer.json was moved with the database, move it back too, before you start the node. "
+    "Never do that from a backup, or if the validator has run with another database since; a "
+    "refused start, such as this one, does not count"
+)
+"""The advice on putting a database back. Without its own marker, it starts in quarantine."""
 
 
 class HistoryPruned(PicklableError):

@@ -20,7 +20,14 @@ from tempfile import TemporaryDirectory
 from threading import Thread
 from typing import TYPE_CHECKING, Final, cast
 
-from storage.errors import OpenError, StorageError, StoreCorrupt, WriteError, replacement_advice
+from storage.errors import (
+    MARKER_ADVICE,
+    OpenError,
+    StorageError,
+    StoreCorrupt,
+    WriteError,
+    replacement_advice,
+)
 from storage.files import path_exists
 from storage.kv import HIGHEST_KEY, LOWEST_KEY, Batch, KeyValueStore
 from storage.torn_log import cut_torn_tail
@@ -377,9 +384,9 @@ def missing_database_error(path: Path, reason: str) -> OpenError:
     """Return the error for a database that is absent or incomplete."""
     return OpenError(
         "store_missing",
-        f"no database in {path}: {reason}. If the database was moved, put it back. If this "
-        "node has never run, not even on another disk, run `mbi node init`. "
-        f"{replacement_advice(path)}",
+        f"no database in {path}: {reason}. If the database was moved, put it back. "
+        f"{MARKER_ADVICE}. If this node has never run, not even on another disk, run "
+        f"`mbi node init`. {replacement_advice(path)}",
     )
 
 

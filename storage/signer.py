@@ -48,7 +48,7 @@ from msgspec.structs import replace
 
 from ledger.values import Digest
 from storage.chain import ChainStore
-from storage.errors import OpenError, StoreCorrupt, WriteError, replacement_advice
+from storage.errors import MARKER_ADVICE, OpenError, StoreCorrupt, WriteError, replacement_advice
 from storage.files import path_exists, sync_path
 from storage.leveldb import LevelDBStore, missing_database_error
 from storage.schema import HEAD_KEY, IDENTITY_KEY, OWNER_KEY, QUARANTINE_KEY, SCHEMA_VERSION, encode
@@ -278,8 +278,9 @@ def open_database(
                 "wrong_node",
                 f"the database in {path} belongs to the node {owner.hex()}, but the keys are those "
                 f"of the node {node_id.hex()}. With this database, that node could vote twice, so "
-                "nothing was changed. Put the right keys or the right database back. A validator "
-                f"moves only with its whole home. {replacement_advice(path)}",
+                "nothing was changed. Put the right keys or the right database back. "
+                f"{MARKER_ADVICE}. A validator moves only with its whole home. "
+                f"{replacement_advice(path)}",
             )
         # The marker is ignored, because a mismatch with it would quarantine the database's owner.
         return store, SignerSession(marker_path, identity, _stored_quarantine_reason(store))

@@ -123,7 +123,7 @@ def test_only_rejoin_recreates_a_database_while_a_marker_exists(home: Home) -> N
         with raises_storage_error("store_exists"):
             home.create(rejoin=rejoin)
     shutil.rmtree(home.data)
-    with raises_storage_error("store_missing", "mbi node rejoin"):
+    with raises_storage_error("store_missing", "signer.json.*mbi node rejoin"):
         home.start()
     with raises_storage_error("marker_exists", "mbi node rejoin"):
         home.create()
@@ -159,7 +159,7 @@ def test_a_database_with_a_wrong_identity_is_rejected_and_closed(
 def test_only_the_owner_of_a_database_may_vote_with_it(tmp_path: Path) -> None:
     home = Home(tmp_path)
     home.create(owner=OWNER)
-    with raises_storage_error("wrong_node", f"{OWNER.hex()}.*{STRANGER.hex()}"):
+    with raises_storage_error("wrong_node", f"{OWNER.hex()}.*{STRANGER.hex()}.*signer.json"):
         home.start(node_id=STRANGER)
     assert home.start(node_id=None) is None
     assert home.start(node_id=OWNER) is None
