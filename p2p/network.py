@@ -205,7 +205,8 @@ class Network:
             listener.close()
             # A socket closes within `tls_close_s`. If the event loop fails to report that, an
             # endless wait would hide the error that is being raised, and keep a failed node alive.
-            with suppress(TimeoutError):
+            # A cancellation during the wait must not replace that error either.
+            with suppress(TimeoutError, asyncio.CancelledError):
                 await asyncio.wait_for(self._close_channels(), 2 * self.limits.tls_close_s)
 
     def leave(self, code: str, detail: str) -> None:

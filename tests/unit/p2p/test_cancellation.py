@@ -21,7 +21,7 @@ import pytest
 from p2p.identity import Identity
 from p2p.peers import PeerConfig
 from tests.unit.p2p.conftest import Lab, Node, inbound_config
-from tests.unit.waiting import DEADLINE_S, until
+from tests.unit.waiting import DEADLINE_S, NEVER_S, until
 
 ITERATIONS = 10
 """More iterations of the event loop than a handshake takes."""
@@ -153,10 +153,11 @@ async def test_a_cancelled_inbound_handshake_leaves_no_channel_and_logs_no_error
         await assert_nothing_is_left(node, caplog)
 
 
+@pytest.mark.parametrize("is_also_stopped", [False, True])
 async def test_a_failure_is_raised_although_a_channel_never_reports_that_it_has_closed(
-    lab: Lab, monkeypatch: pytest.MonkeyPatch
+    lab: Lab, monkeypatch: pytest.MonkeyPatch, is_also_stopped: bool
 ) -> None:
-    lab.set_limits(tls_close_s=0.05)
+    lab.set_limits(tls_close_s=NEVER_S if is_also_stopped else 0.05)
     node, _ = await lab.attach_raw_peer()
     [channel] = node.network.channels
     monkeypatch.setattr(channel, "connection_lost", lambda _error: None)
@@ -165,5 +166,9 @@ async def test_a_failure_is_raised_although_a_channel_never_reports_that_it_has_
         raise ValueError("the cause")
 
     node.network.run_callback(fail)
+    if is_also_stopped:
+        await until(lambda: channel.is_closed)
+        stop(node)
+    await until(node.task.done)
     with pytest.RaisesGroup(pytest.RaisesExc(ValueError, match="the cause")):
-        await asyncio.wait_for(node.task, DEADLINE_S)
+        await node.task
