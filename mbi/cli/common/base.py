@@ -36,7 +36,7 @@ KEYS_DEFAULT: Final = "~/.local/share/mbi/keys"
 TIMEOUT_MAX_S: Final = 30 * 24 * 3600
 """Largest accepted timeout. More than 30 days is certainly a mistake."""
 HELP_SETTINGS: Final = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
-MINOR_UNITS_ADVICE: Final = "write an amount in minor units without a space, as in 731minor"
+MINOR_UNITS_ADVICE: Final = "if you meant minor units, write them as in 731minor, without a space"
 """Advice for a malformed amount. A user who dropped the word "minor" would pay far too much."""
 
 _PathText = Annotated[str, Meta(pattern=r"^[^\x00]*$")]
