@@ -220,7 +220,8 @@ test("a title in an open settlement is not shown as free, and the settlement lis
   await send(bob, { type: "affirm_settlement", settlement, secret: null });
   const text = await waitForText(page, /Completed transfers/);
   assert.match(text, /bob 7\.00 issuer\/MYR alice/);
-  assert.match(text, /bob bought the title gov-2\/LAND:GRN-1024 from alice for 7\.00 issuer\/MYR/);
+  // The history comes from a request of its own, so it can appear later than the transfers.
+  await waitForText(page, /bob bought the title gov-2\/LAND:GRN-1024 from alice for 7\.00 issuer\/MYR/);
   await page.close();
 });
 
