@@ -212,10 +212,6 @@ class Channel(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Authorize the peer and send the Hello, now that the TLS handshake is complete."""
         self._transport = cast("asyncio.Transport", transport)
-        self._transport.set_write_buffer_limits(high=TRANSPORT_BUFFER_BYTES)
-        self._tls = transport.get_extra_info("ssl_object")
-        self._tls.on_decrypted = self._on_decrypted
-        self._owner.channels.add(self)
         self._owner.run_callback(self._start_handshake)
 
     def data_received(self, data: bytes) -> None:
@@ -302,6 +298,10 @@ class Channel(asyncio.Protocol):
     # --- Internals --------------------------------------------------------------------------------
 
     def _start_handshake(self) -> None:
+        self._transport.set_write_buffer_limits(high=TRANSPORT_BUFFER_BYTES)
+        self._tls = self._transport.get_extra_info("ssl_object")
+        self._tls.on_decrypted = self._on_decrypted
+        self._owner.channels.add(self)
         try:
             node_id = node_id_of(self._tls.getpeercert(binary_form=True) or b"")
             peer = self._owner.authorize(self, node_id)

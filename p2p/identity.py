@@ -24,7 +24,6 @@ from datetime import UTC, datetime
 from typing import Final
 
 from cryptography import x509
-from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import NameOID
@@ -117,10 +116,10 @@ def node_id_of(certificate_der: bytes) -> PeerId:
         ChannelError: The certificate is malformed, or its key is not an Ed25519 key.
     """
     # Parsing can fail even after a successful handshake. A peer makes its own certificate, and can
-    # craft one that OpenSSL accepts but the `cryptography` library rejects.
+    # craft one that OpenSSL accepts but `cryptography` rejects, with errors of many types.
     try:
         key = x509.load_der_x509_certificate(certificate_der).public_key()
-    except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion) as error:
+    except Exception as error:
         raise ChannelError("unknown_peer", "the certificate is malformed") from error
     if not isinstance(key, Ed25519PublicKey):
         detail = f"expected an Ed25519 certificate, received {type(key).__name__}"

@@ -103,6 +103,9 @@ async def _accept_tls(
         sock.close()
         code = "tls_handshake_timeout" if _is_timeout(error) else "tls_handshake_failed"
         owner.count_rejection(code, address)
+    except Exception as error:
+        sock.close()
+        _count_unexpected_error(owner, error, address)
     except asyncio.CancelledError:
         owner.count_rejection("tls_handshake_evicted", address)
         raise
@@ -167,6 +170,11 @@ async def _connect_tls(
         # `sock` would later close the same number again, which may then belong to another file.
         sock.detach()
         raise
+    except Exception as error:
+        sock.detach()
+        _count_unexpected_error(owner, error, address)
+        detail = f"TLS handshake with {address} failed with an unexpected {type(error).__name__}"
+        raise ChannelError("dial_failed", detail) from error
     return channel
 
 
@@ -177,7 +185,7 @@ async def _abandon_handshake(handshake: asyncio.Task[Channel], sock: socket.sock
     while not handshake.done():
         with suppress(asyncio.CancelledError):  # A stop can cancel the dial a second time.
             await asyncio.wait([handshake])
-    with suppress(OSError):
+    with suppress(OSError, ChannelError):
         handshake.result().close(ChannelError("shutting_down", "the dial was cancelled"))
 
 
@@ -251,6 +259,15 @@ def _set_socket_options(sock: socket.socket) -> None:
     # Some Linux builds of Python, such as conda-forge's, lack this constant.
     if hasattr(socket, "TCP_NOTSENT_LOWAT"):
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
+
+
+def _count_unexpected_error(owner: ChannelOwner, error: Exception, address: str) -> None:
+    """Count a TLS handshake that raised something other than OSError, under the error's type.
+
+    The other end may have caused the error, so it must not stop the node. The errors of a channel
+    do stop it: they go to ``owner.run_callback``, and never reach the handshake.
+    """
+    owner.count_rejection(f"tls_handshake_failed ({type(error).__name__})", address)
 
 
 def _is_timeout(error: OSError) -> bool:

@@ -34,11 +34,12 @@ def write_certificate(
     signer: Credentials | None = None,
     valid_from: timedelta = -DAY,
     valid_to: timedelta = DAY,
+    extension: x509.ExtensionType | None = None,
 ) -> None:
     """Write the credentials' file. By default, the node is its own issuer and signer."""
     issuer_id = (issuer or credentials).node_id
     now = datetime.now(UTC)
-    certificate = (
+    builder = (
         x509.CertificateBuilder()
         .subject_name(x509.Name.from_rfc4514_string(f"CN={credentials.node_id.hex()},OU=node"))
         .issuer_name(x509.Name.from_rfc4514_string(f"CN={issuer_id.hex()},OU=anchor"))
@@ -46,7 +47,9 @@ def write_certificate(
         .serial_number(x509.random_serial_number())
         .not_valid_before(now + valid_from)
         .not_valid_after(now + valid_to)
-        .sign((signer or credentials).key, None)
     )
+    if extension is not None:
+        builder = builder.add_extension(extension, critical=False)
+    certificate = builder.sign((signer or credentials).key, None)
     key = credentials.key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     credentials.path.write_bytes(certificate.public_bytes(Encoding.PEM) + key)

@@ -6,8 +6,10 @@ import asyncio
 import contextlib
 import ssl
 from datetime import timedelta
+from unittest.mock import patch
 
 import pytest
+from cryptography import x509
 
 from ledger.values import encode
 from p2p.errors import ChannelError
@@ -15,6 +17,7 @@ from p2p.identity import node_id_of
 from p2p.messages import Hello
 from p2p.peers import PeerConfig
 from p2p.protocol import encode_frame
+from p2p.tls import MeteredTls
 from tests.unit.p2p.certificates import DAY, Credentials, write_certificate
 from tests.unit.p2p.conftest import Lab, inbound_config, make_hello, outbound_config
 from tests.unit.waiting import DEADLINE_S, until
@@ -130,6 +133,54 @@ async def test_a_malformed_certificate_is_an_ordinary_rejection(lab: Lab) -> Non
     for malformed in (b"", certificate[:-1], unknown_version):
         with pytest.raises(ChannelError, match="malformed"):
             node_id_of(malformed)
+
+
+async def test_a_certificate_field_that_python_cannot_decode_is_ignored(lab: Lab) -> None:
+    listed = lab.issue("two")
+    dns_name_that_is_not_utf8 = x509.UnrecognizedExtension(
+        x509.SubjectAlternativeName.oid, bytes.fromhex("30038201ff")
+    )
+    write_certificate(listed, extension=dns_name_that_is_not_utf8)
+    node = lab.start(lab.issue("one"), [inbound_config(listed)])
+    peer = await lab.connect(node, listed)
+    assert isinstance(await peer.receive(), Hello)
+
+
+@pytest.mark.parametrize("step", ["do_handshake", "getpeercert", "cipher"])
+@pytest.mark.parametrize("is_inbound", [True, False])
+async def test_an_unexpected_error_in_a_tls_handshake_fails_only_its_connection(
+    lab: Lab, step: str, is_inbound: bool
+) -> None:
+    original = getattr(MeteredTls, step)
+
+    def fail_on_one_side(tls: MeteredTls, **options: bool) -> object:
+        result = original(tls, **options)
+        if tls.server_side == is_inbound:
+            raise SystemError
+        return result
+
+    two = lab.issue("two")
+    with patch.object(MeteredTls, step, fail_on_one_side):
+        listener = lab.start(lab.issue("one"), [inbound_config(two)])
+        dialer = lab.start(two, [outbound_config(listener)])
+        node = listener if is_inbound else dialer
+        await until(lambda: node.rejection_count("tls_handshake_failed (SystemError)") > 1)
+        assert is_inbound or "SystemError" in dialer.peer(listener.id).reason
+    await until(lambda: bool(listener.network.connected() and dialer.network.connected()))
+
+
+@pytest.mark.parametrize("is_inbound", [True, False])
+async def test_an_error_in_the_first_callback_of_a_channel_stops_the_network(
+    lab: Lab, is_inbound: bool
+) -> None:
+    two = lab.issue("two")
+    listener = lab.start(lab.issue("one"), [inbound_config(two)])
+    dialer = lab.start(two, [outbound_config(listener)])
+    node = listener if is_inbound else dialer
+    with patch.object(node.network, "hello", return_value=object()):  # This cannot be encoded.
+        await until(node.task.done)
+    with pytest.RaisesGroup(TypeError):
+        await node.task
 
 
 async def test_nodes_connect_over_ipv6(lab: Lab) -> None:
