@@ -454,15 +454,14 @@ class Network:
                     f"this node id is already connected from {peer.channel.address}; if this"
                     " persists, another process is using the same node key",
                 )
-            duplicate = ChannelError(
-                "duplicate_connection",
+            detail = (
                 "keeping the connection dialed by the smaller node id; if this persists, another"
-                " process is using the same node key",
+                " process is using the same node key"
             )
             dialer_id = peer.peer_id if channel.is_inbound else self.node_id
             if dialer_id != min(self.node_id, peer.peer_id):
-                raise duplicate
-            peer.channel.close(duplicate)
+                raise ChannelError("duplicate_connection", detail)
+            peer.channel.close(ChannelError("duplicate_connection", detail))
         peer.on_connected(channel)
         self._count_group_members()
         if peer.config.is_validator and channel.remote_host:

@@ -327,7 +327,7 @@ class Connection:
                 if event is not None:
                     events.append(event)
         except ChannelError as error:
-            events += closing_events(error)
+            events += closing_events(_without_tracebacks(error))
         return events
 
     def heartbeat(self, now_s: float, height: int) -> list[ChannelEvent]:
@@ -364,7 +364,7 @@ class Connection:
         except MessageError as error:
             traffic.message_bucket.take(1, now_s)
             if self.is_established:
-                return error
+                return _without_tracebacks(error)
             raise ChannelError("hello_expected", f"expected a Hello: {error}") from error
         traffic.message_bucket.take(self._cost_of(message), now_s)
         match message:
@@ -431,6 +431,16 @@ class Connection:
                 f"expected a protocol version from {own.version_min} to {own.version_max},"
                 f" received {hello.version_min} to {hello.version_max}",
             )
+
+
+def _without_tracebacks(error: ChannelError) -> ChannelError:
+    """Prepare a caught error to be returned as an event.
+
+    A traceback refers to the list of events. That reference cycle would keep the payload in memory.
+    """
+    error.__cause__ = None
+    error.__context__ = None
+    return error.with_traceback(None)
 
 
 def closing_events(error: ChannelError) -> list[ChannelEvent]:

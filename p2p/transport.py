@@ -141,7 +141,11 @@ async def dial(owner: ChannelOwner, peer: Peer, identity: Identity) -> Channel:
         except asyncio.CancelledError:
             await _abandon_handshake(handshake, sock)
             raise
-        return handshake.result()
+        else:
+            return handshake.result()
+        finally:
+            # The task's exception refers to this frame. That cycle would keep the TLS buffers.
+            del handshake
     except ssl.SSLCertVerificationError as error:
         detail = (
             f"the node at {address} does not have the key {peer.peer_id.hex()}; check the address "
