@@ -15,6 +15,7 @@ from aiohttp import web
 
 from ledger.errors import InvariantViolation, LedgerError, PicklableError, quote_input
 from node.http import problems
+from node.http.limits.cycles import release_unmatched_route
 from node.http.limits.per_request import Handler
 from node.http.problems import COMMON_HEADERS, Problem
 from node.http.routing import HEIGHT_HEADER, NODE
@@ -76,7 +77,9 @@ class Middleware:
                 try:
                     response = await self._dispatch(request)
                 finally:  # A request is counted under its route even if the route raises an error.
-                    resource = cast("web.Request", request).match_info.route.resource
+                    match_info = cast("web.Request", request).match_info
+                    resource = match_info.route.resource
+                    release_unmatched_route(match_info)
         except _HeadersOnly as head:
             response = head.response
         except ConnectionError:

@@ -29,6 +29,13 @@ The largest batch of transactions has about 2,000 of these characters. Without t
 could contain half a million tiny values, and parsing them would block the event loop."""
 
 
+def media_type_of(request: web.Request) -> str:
+    """Return the Content-Type in lower case and without its parameters (RFC 9110, 8.3.1)."""
+    # aiohttp's `request.content_type` uses Python's email parser, which leaves reference cycles.
+    media_type, _, _ = request.headers.get("Content-Type", "").partition(";")
+    return media_type.strip().lower()
+
+
 async def read_body(request: web.Request) -> bytes:
     """Return the whole request body, which may be chunked.
 
@@ -71,7 +78,7 @@ async def read_json(request: web.Request) -> Any:
         Problem: The media type is wrong, the JSON is invalid or has too many values, or
             :func:`read_body` failed.
     """
-    if request.content_type != JSON_TYPE:
+    if media_type_of(request) != JSON_TYPE:
         raise UnsupportedMediaType(
             f"set Content-Type to {JSON_TYPE}; transactions can also be sent as {MSGPACK_TYPE}"
         )

@@ -2,5 +2,6 @@
 
 ``listener`` accepts connections, and ``connection`` bounds their number and their memory.
 ``clients`` determines which client a connection or a request belongs to. ``per_request`` runs each
-request within that client's CPU budget, which ``budget`` keeps.
+request within that client's CPU budget, which ``budget`` keeps. ``cycles`` makes sure that a failed
+request leaves no memory behind.
 """

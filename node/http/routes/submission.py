@@ -42,7 +42,7 @@ from node.http.problems import (
     Problem,
     Pruned,
 )
-from node.http.request_body import read_body, read_json
+from node.http.request_body import media_type_of, read_body, read_json
 from node.http.routing import (
     MSGPACK_TYPE,
     JsonResponse,
@@ -80,7 +80,7 @@ def _decode_json_transaction(item: object) -> bytes:
 
 async def read_transaction(request: web.Request) -> bytes:
     """Return the transaction in a request body, which is raw bytes or ``{"tx": "HEX"}``."""
-    if request.content_type == MSGPACK_TYPE:
+    if media_type_of(request) == MSGPACK_TYPE:
         return await read_body(request)
     wire = _decode_json_transaction(await read_json(request))
     if not wire:
@@ -99,7 +99,7 @@ async def _read_batch(request: web.Request) -> list[bytes]:
     A malformed JSON item becomes empty bytes, so admission rejects that item and not the batch.
     """
     expected = f"expected a list of 1 to {BATCH_TRANSACTIONS_MAX} transactions as bytes or hex"
-    if request.content_type == MSGPACK_TYPE:
+    if media_type_of(request) == MSGPACK_TYPE:
         try:
             return list(_BATCH_DECODER.decode(await read_body(request)))
         except msgspec.MsgspecError as error:

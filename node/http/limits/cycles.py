@@ -1,0 +1,88 @@
+"""Keeps failed requests out of reference cycles, so that their memory is freed at once (ADR 0038).
+
+An exception's traceback refers to the frames through which it was raised, and thus to their
+buffers. aiohttp stores some exceptions where those frames refer to them again. Only the garbage
+collector would free such a cycle, and it counts objects, whatever their size.
+
+This is the only module that uses private names of aiohttp.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import Any, Final, cast
+
+from aiohttp import EMPTY_PAYLOAD, web
+from aiohttp.http import HttpProcessingError, HttpRequestParser
+from aiohttp.web_protocol import _ErrInfo
+
+PARSE_ERROR_CHARACTERS_MAX: Final = 256
+"""Limit on the response to malformed HTTP. aiohttp's message quotes the input, and can be eight
+times as long."""
+
+
+class AcyclicRequestHandler(web.RequestHandler):
+    """aiohttp's protocol object for one connection, without its reference cycles."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Wrap the parser before any input arrives."""
+        self._parser: Any = _Parser(cast("HttpRequestParser", self._parser))
+        super().connection_made(transport)
+
+    def connection_lost(self, exc: BaseException | None) -> None:
+        """Discard the pipelined requests, whose bodies refer to this object."""
+        super().connection_lost(exc)
+        self._messages.clear()
+
+    async def start(self) -> None:
+        """Serve the connection's requests. aiohttp runs this in a task of its own."""
+        try:
+            await super().start()
+        except (asyncio.CancelledError, Exception):
+            # The task would keep the error, and aiohttp's frames refer to the task. The errors of
+            # routes never get here, but aiohttp itself fails on a request without a target.
+            self.force_close()
+
+    def handle_error(self, *arguments: Any, **options: Any) -> web.StreamResponse:
+        """Return aiohttp's error response, or cancel the request if its response has begun."""
+        try:
+            return super().handle_error(*arguments, **options)
+        except ConnectionError as error:
+            # Both errors close the connection. The request's task would keep a ConnectionError,
+            # whereas it hands a CancelledError over to `start`.
+            raise asyncio.CancelledError from error
+
+
+class _Parser:
+    """Wraps aiohttp's parser. It returns the first error without a traceback, and then stops."""
+
+    def __init__(self, parser: HttpRequestParser) -> None:
+        self._parser = parser
+        self._has_failed = False
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._parser, name)
+
+    def feed_data(self, data: bytes) -> tuple[Sequence[object], bool, bytes]:
+        """Return the new requests, whether the last asks for an upgrade, and the input after it."""
+        if self._has_failed:
+            return [], False, b""
+        try:
+            return self._parser.feed_data(data)
+        except HttpProcessingError as error:
+            self._has_failed = True
+            message = error.message[:PARSE_ERROR_CHARACTERS_MAX]
+            failure = _ErrInfo(status=400, exc=HttpProcessingError(), message=message)
+            return [(failure, EMPTY_PAYLOAD)], False, b""
+
+
+def release_unmatched_route(match_info: web.UrlMappingMatchInfo) -> None:
+    """Break the cycles of a dispatched request whose path or method matched no route.
+
+    aiohttp makes a route for each such request, and stores it in the request. That route refers to
+    itself, and to the exception that it has raised.
+    """
+    if match_info.http_exception is not None:
+        match_info.http_exception.__traceback__ = None
+        vars(match_info.route).clear()
