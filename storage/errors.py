@@ -21,6 +21,13 @@ from ledger.values import time_text
 if TYPE_CHECKING:
     from pathlib import Path
 
+OLD_HOME_WARNING: Final = (
+    "Never start a home if, since it last ran, its validator may have voted on this chain from "
+    "another home, even if a lost disk returns. If the validator has ever had another home, first "
+    "read section 5 of docs/operating.md"
+)
+"""Precedes the advice to put files back. An old home passes every check, and could vote twice."""
+
 MARKER_ADVICE: Final = (
     "If signer.json was moved with the database, move it back too, before you start the node. "
     "Never do that from a backup, or if the validator has run with another database since; a "

@@ -48,7 +48,14 @@ from msgspec.structs import replace
 
 from ledger.values import Digest
 from storage.chain import ChainStore
-from storage.errors import MARKER_ADVICE, OpenError, StoreCorrupt, WriteError, replacement_advice
+from storage.errors import (
+    MARKER_ADVICE,
+    OLD_HOME_WARNING,
+    OpenError,
+    StoreCorrupt,
+    WriteError,
+    replacement_advice,
+)
 from storage.files import path_exists, sync_path
 from storage.leveldb import LevelDBStore, missing_database_error
 from storage.schema import HEAD_KEY, IDENTITY_KEY, OWNER_KEY, QUARANTINE_KEY, SCHEMA_VERSION, encode
@@ -176,8 +183,8 @@ def create_database(
     if path_exists(marker_path) and not rejoin:
         raise OpenError(
             "marker_exists",
-            f"{marker_path} shows that this node may have voted before. If its database was moved, "
-            f"put it back. {replacement_advice(path)}",
+            f"{marker_path} shows that this node may have voted before. {OLD_HOME_WARNING}. "
+            f"Otherwise, if the database was moved, put it back. {replacement_advice(path)}",
         )
     with staged_database(path, marker_path, chain_id, owner) as store:
         initialize_store(store, chain_id, genesis, outcome, rejoin=rejoin)
@@ -278,7 +285,8 @@ def open_database(
                 "wrong_node",
                 f"the database in {path} belongs to the node {owner.hex()}, but the keys are those "
                 f"of the node {node_id.hex()}. With this database, that node could vote twice, so "
-                "nothing was changed. Put the right keys or the right database back. "
+                f"nothing was changed. {OLD_HOME_WARNING}. "
+                "Otherwise, put the right keys or the right database back. "
                 f"{MARKER_ADVICE}. A validator moves only with its whole home. "
                 f"{replacement_advice(path)}",
             )

@@ -18,10 +18,12 @@ from mbi.errors import MbiError, OperationFailed, UsageError
 from mbi.results import Json
 from mbi.sdk.client import Client
 from node.home.directory import NODE_KEY, is_observer_home, read_node_key
+from storage.errors import OLD_HOME_WARNING
 
 ALTERNATIVES: Final = (
-    "If the previous database is intact, put it back: run the release that wrote it, and add an "
-    "archive as a peer if it is too far behind. See section 5 of docs/operating.md"
+    f"{OLD_HOME_WARNING}. Otherwise, if this home's previous database is intact, put it back: "
+    "run the release that wrote it, and add an archive as a peer if it is too far behind "
+    "(see the same section)"
 )
 
 

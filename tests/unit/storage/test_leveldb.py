@@ -102,6 +102,11 @@ def test_an_incomplete_database_is_rejected_and_not_replaced(
     assert sorted(tmp_path.rglob("*.ldb")) == before
 
 
+def test_the_advice_to_put_a_database_back_follows_a_warning(tmp_path: Path) -> None:
+    with raises_storage_error("store_missing", "Never start a home.*another home.*put it back"):
+        LevelDBStore.open(tmp_path / "data")
+
+
 def test_create_rejects_a_path_that_is_occupied(tmp_path: Path) -> None:
     """An existing database, non-empty directory or file is left unchanged."""
     path = tmp_path / "data"
