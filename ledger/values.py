@@ -106,6 +106,8 @@ NAME_BYTES_MAX: Final = 512
 """The limit on display names of organisations, assets, validators and networks. A letter takes two
 bytes in Jawi, and three bytes in Chinese or Tamil."""
 
+TIME_TEXT_MS_MIN: Final = -62_135_596_800_000
+"""The start of the year 1, which is the first time that a ``datetime`` can express."""
 TIME_TEXT_MS_MAX: Final = 253_402_300_799_999
 """The end of the year 9999, which is the last time that RFC 3339 can express."""
 UNIX_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -197,10 +199,15 @@ def grouped_units_text(amount: int, decimals: int) -> str:
     return f"{sign}{int(whole):,}{point}{fraction}"
 
 
+def to_datetime(time_ms: int) -> datetime:
+    """Convert a time to a ``datetime`` in UTC. The result is clamped to the years 1 to 9999."""
+    clamped_ms = max(TIME_TEXT_MS_MIN, min(time_ms, TIME_TEXT_MS_MAX))
+    return UNIX_EPOCH + timedelta(milliseconds=clamped_ms)
+
+
 def time_text(time_ms: int) -> str:
-    """Format a time as RFC 3339 in UTC. The result is capped at the end of the year 9999."""
-    moment = UNIX_EPOCH + timedelta(milliseconds=min(time_ms, TIME_TEXT_MS_MAX))
-    return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    """Format a time as RFC 3339 in UTC. The result is clamped to the years 1 to 9999."""
+    return to_datetime(time_ms).isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 # --- Field types with limits ----------------------------------------------------------------------

@@ -128,7 +128,7 @@ class Devnet:
         step = timedelta(days=days, hours=hours, seconds=seconds)
         if step < timedelta(0):
             raise UsageError(f"the clock can only move forward, got {step.total_seconds():g} s")
-        target_ms = to_time_ms(self.now() + step, name="the new time")
+        target_ms = to_time_ms(self.now(), name="now") + step // timedelta(milliseconds=1)
         self.client.post("/dev/clock", {"now_ms": target_ms}, repeatable=True)
         return self.now()
 

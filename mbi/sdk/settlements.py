@@ -6,8 +6,6 @@ settlement, and the id is their hash. Without this check, a node could show a si
 
 from __future__ import annotations
 
-from datetime import timedelta
-
 from msgspec.structs import replace
 
 from ledger.errors import LedgerError
@@ -17,7 +15,7 @@ from ledger.instruments.settlements import settlement_id as hash_terms
 from ledger.json_codec import operation_from_json, parse_hex, record_from_json
 from ledger.operation import Operation
 from ledger.text import validate_text_fields
-from ledger.values import DIGEST_BYTES, UNIX_EPOCH, Digest, format_address
+from ledger.values import DIGEST_BYTES, Digest, format_address, to_datetime
 from mbi import results
 from mbi.errors import IntegrityViolation, OutcomeUnknown
 from mbi.sdk import queries
@@ -131,7 +129,7 @@ def settlement(pool: NodePool, settlement_id: str) -> Steps[results.Settlement |
         legs=legs,
         witnesses=tuple(map(format_address, exchange.witnesses)) if exchange else (),
         lock=exchange.lock if exchange else None,
-        until=UNIX_EPOCH + timedelta(milliseconds=terms.until_ms),
+        until=to_datetime(terms.until_ms),
         order_document=order.document if order else None,
         waiting=tuple(response["settlement"]["waiting"]),
     )

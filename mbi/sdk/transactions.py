@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import secrets
 from collections.abc import Iterable, Sequence
-from datetime import datetime, timedelta
+from datetime import datetime
 from typing import Final, Self
 
 from msgspec.structs import replace
@@ -16,13 +16,13 @@ from ledger.json_codec import load_json, operation_to_json
 from ledger.operation import Operation
 from ledger.transaction import NO_SIGNATURE, decode_transaction, sign_transaction
 from ledger.values import (
-    UNIX_EPOCH,
     Digest,
     PublicKey,
     Signature,
     encode,
     format_address,
     parse_address,
+    to_datetime,
     validate_idempotency_key,
 )
 from mbi.errors import UsageError
@@ -191,8 +191,8 @@ class Transaction:
 
     @property
     def until(self) -> datetime:
-        """The last block time at which the transaction can take effect."""
-        return UNIX_EPOCH + timedelta(milliseconds=self.decoded.transaction.until_ms)
+        """The last block time at which the transaction can take effect, capped at the year 9999."""
+        return to_datetime(self.decoded.transaction.until_ms)
 
     @property
     def missing_signers(self) -> list[bytes]:

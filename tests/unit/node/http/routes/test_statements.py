@@ -425,6 +425,8 @@ def test_a_request_that_cannot_match_is_an_error_and_not_an_empty_list(ledger: L
         "statement?from=2027-02-01&to=2027-01-31",
         "statement?from_height=1&to_height=0",
         "statement?from=2027-02-01&from_height=0",
+        "statement?from_height=1&to=0001-01-01T00:00%2B01:00",
+        "statement?from=9999-12-31T23:59-01:00",
         "balances?height=0&at=2027-01-01",
         "balances?at=2999-01-01",
         "statement?from=2999-01-01",
