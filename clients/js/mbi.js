@@ -425,7 +425,10 @@ export class Client {
   }
 
   #unexpectedResponse(path, status) {
-    const message = `the response (HTTP ${status}) of ${this.url}${path} does not come from a node`;
+    let message = `the response (HTTP ${status}) of ${this.url}${path} does not come from a node`;
+    if (status === 413) {
+      message += "; the request is too large for the proxy, so raise its limit to the node's 1 MiB";
+    }
     return new MbiError("unexpected_response", message, { status });
   }
 

@@ -391,6 +391,11 @@ def _foreign_response(node: NodeUrl, call: Call, response: Response) -> _NodeFai
     advice = "check the URL and any proxy"
     if response.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
         advice = "check the credentials for the proxy"
+    elif response.status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE:
+        advice = (
+            "the request is too large for the proxy, so raise its limit to the node's 1 MiB "
+            "(client_max_body_size in nginx), or send fewer transactions in each call"
+        )
     message = (
         f"{node} responded to {_describe(call)} with HTTP {response.status} and "
         f"{_media_type(response) or 'no content type'}, which is not a node's response; {advice}"

@@ -68,6 +68,12 @@ test("a wrong URL is named, and never passes for a missing record", async (conte
   await assert.rejects(client.request("/v1/idempotency-keys/mbi1"), expected);
 });
 
+test("a request that is too large for a proxy says what to change", async (context) => {
+  context.mock.method(globalThis, "fetch", async () => new Response("<h1>", { status: 413 }));
+  const expected = { code: "unexpected_response", message: /too large for the proxy.*1 MiB/ };
+  await assert.rejects(client.request("/v1/transactions", {}), expected);
+});
+
 test("without the global crypto object, the error names the Node.js version", async (context) => {
   const key = await newKey();
   context.mock.getter(globalThis, "crypto", () => undefined);

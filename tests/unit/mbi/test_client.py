@@ -45,6 +45,7 @@ def html(status: int) -> bytes:
         (SUBMIT, NO_RESPONSE, SEND, ExitCode.UNKNOWN, RETRY_IS_SAFE),
         (SUBMIT, TRUNCATED_RESPONSE, SEND, ExitCode.UNKNOWN, RETRY_IS_SAFE),
         (SUBMIT, html(502), SEND, ExitCode.UNKNOWN, RETRY_IS_SAFE),
+        (SUBMIT, html(413), SEND, ExitCode.UNREACHABLE, "too large for the proxy"),
         (SUBMIT, html(404), SEND, ExitCode.UNREACHABLE, "not a node"),
         (f"{SUBMIT}/{ID}", NO_RESPONSE, f"{SEND} --wait", ExitCode.UNKNOWN, "mbi tx wait "),
     ],
