@@ -381,7 +381,8 @@ def _select_node(session: Session, directory: Path | None) -> None:
         directory = next(existing, None)
     if directory is None:
         return  # The session keeps its configured node, by default a node of `mbi dev`.
-    running = [node for node in load_network(directory).nodes if processes.process_of(node)]
+    nodes = load_network(directory).nodes
+    running = [node for node in nodes if processes.state_of(node) == "running"]
     if not running:
         raise OperationFailed(
             f"the network in {directory} is not running; name another network with --node, or "

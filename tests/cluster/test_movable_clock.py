@@ -12,7 +12,7 @@ import pytest
 from ledger.values import DAY_MS
 from mbi.localnet.builder import reset_network
 from tests.cluster.api import Response
-from tests.cluster.cluster import Cluster, Node
+from tests.cluster.cluster import Cluster, Node, paused
 from tests.cluster.waiting import wait_until
 from tests.unit.mbi.commands import mbi, mbi_json
 
@@ -57,6 +57,13 @@ def test_clock_moves_on_all_nodes_until_the_network_is_reset(tmp_path: Path) -> 
         assert post(observer, "/dev/clock", now_ms=10**13).document["code"] == "invalid_body"
         back = mbi(f"localnet advance 2020-01-01T00:00Z --node {first.entry.http}", code=2)
         assert "cannot move back" in back.err
+
+        # The error for a past time shows that a node has responded, and needs no quorum.
+        with paused(first):
+            back = mbi("localnet advance 2020-01-01T00:00Z --dir net", code=2)
+            assert "cannot move back" in back.err
+        with paused(*cluster.nodes):
+            assert "localnet start" in mbi("localnet advance 1d --dir net", code=1).err
 
         cluster.stop()
         reset_network(cluster.network)
