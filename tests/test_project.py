@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import subprocess
 import tomllib
 from hashlib import sha256
 from pathlib import Path
@@ -109,6 +110,19 @@ def test_links_between_documents_resolve(file: Path) -> None:
         target = file.parent / link if link else file
         assert target.exists(), link
         assert not anchor or anchor in _heading_anchors(target), f"{link}#{anchor}"
+
+
+def test_git_ignores_the_networks_and_keys_that_the_examples_create(tmp_path: Path) -> None:
+    text = "".join(file.read_text() for file in (*DOCUMENTS, *(ROOT / "mbi/cli").rglob("*.py")))
+    networks = re.findall(r"localnet (?:init|compose) .*?--dir ([a-z][\w-]*)", text)
+    homes = re.findall(r"--home ([a-z][\w-]*)", text)
+    paths = {f"{network}/network.json" for network in networks}
+    paths |= {f"{home}/keys/passphrase" for home in homes}
+    paths |= set(re.findall(r"--ready-file (\w+\.json)", text))
+    # An empty repository stands in for `.git`, which a downloaded archive does not have.
+    subprocess.run(["git", "init", "--quiet", "--bare", tmp_path], check=True)
+    command = ["git", f"--git-dir={tmp_path}", "--work-tree=.", "check-ignore", *paths]
+    assert set(subprocess.check_output(command, cwd=ROOT, text=True).split()) == paths
 
 
 def test_image_and_compose_file_carry_the_version_of_the_package() -> None:
