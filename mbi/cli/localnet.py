@@ -341,7 +341,7 @@ def advance(session: Session, directory: Path | None, target: str) -> None:
     r"""Move the clock of a running local network forward, by a duration or to a time.
 
     All nodes move together, and the command returns once a block with the new time is final. Only
-    `mbi localnet reset` moves the clock back.
+    `mbi localnet reset` moves the clock back. A time has the form 2040-01-01T00:00Z.
 
     Choose the network with --dir, --node or MBI_NODE. Without these, the command looks for a
     network in the current directory, then in ./localnet, and finally uses the network of `mbi dev`.
@@ -349,7 +349,7 @@ def advance(session: Session, directory: Path | None, target: str) -> None:
     \b
     Examples:
       mbi localnet advance 366d
-      mbi localnet advance 2040-01-01T00:00Z --dir demo
+      mbi localnet advance 12h --dir demo
     """
     _select_node(session, directory)
 

@@ -379,7 +379,7 @@ def sign(
     \b
     Examples:
       mbi tx sign draft.json --from alice --from bob --out signed.json
-      mbi tx sign draft.json --from alice --cosigner 8a88... --at 2030-01-31T09:00+08:00
+      mbi tx sign draft.json --from alice --cosigner 8a88... --at 2h
     """
     content = load_file(session, file)
     keys = [session.keys.open(name) for name in signers]

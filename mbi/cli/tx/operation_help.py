@@ -79,7 +79,7 @@ OPERATION_EXAMPLE_VALUES: Final = {
     "anchor_record": {"reference": "invoice-17"},
     "charge_title": {"owners": "alice"},
     "create_asset": {"asset": "issuer/GIFT", "name": "Gift money"},
-    "grant_licence": {"holder": "com-1", "until_ms": "2035-12-31"},
+    "grant_licence": {"holder": "com-1", "until_ms": "365d"},
     "register_organisation": {"organisation": "bank-three"},
     "revoke_licence": {"holder": "com-1"},
     "set_asset": {"transfer_max": "5000"},
