@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from ledger.errors import LedgerError
 from ledger.json_codec import from_json, load_json
+from node.http.limits.connection import CONNECTION
 from node.http.problems import (
     BadRequest,
     BodyTimeout,
@@ -27,6 +28,8 @@ JSON_SEPARATORS_MAX: Final = 4096
 """Limit on the commas and opening brackets in a JSON body, which bounds the number of its values.
 The largest batch of transactions has about 2,000 of these characters. Without the limit, a body
 could contain half a million tiny values, and parsing them would block the event loop."""
+CHARACTER_BYTES_MAX: Final = 4
+"""The most memory that Python uses for one character of a text."""
 
 
 def media_type_of(request: web.Request) -> str:
@@ -99,8 +102,10 @@ def json_body(structure: type[Struct]) -> BodyReader:
     """Return a reader for a body that is the JSON form of a structure."""
 
     async def read(request: web.Request) -> Struct:
+        document = await read_json(request)
+        request[CONNECTION].reserve(CHARACTER_BYTES_MAX * request.content.total_bytes)
         try:
-            return from_json(structure, await read_json(request))
+            return from_json(structure, document)
         except LedgerError as error:
             raise InvalidBody(str(error)) from error
 

@@ -179,6 +179,8 @@ def _struct_serializer(struct_type: type[Struct]) -> Callable[[Struct], dict[str
 
 TEXT_CHARACTERS_MAX: Final = 256
 """Maximum length of a text parameter."""
+QUERY_PARAMETERS_MAX: Final = 32
+"""More parameters than any route has. Parsed, a longer query could take fifty times its size."""
 WAIT_S_MAX: Final = 30.0
 """Longest time for which a client may ask a request to wait."""
 
@@ -208,6 +210,15 @@ def parser_for(annotation: Any) -> Parser:
         return Parser(_parse_text)
     # The remaining types are integers, such as heights and times.
     return Parser(lambda text: parse_decimal(text, "a number", minimum=0, maximum=AMOUNT_MAX))
+
+
+def _query_of(request: web.Request) -> Mapping[str, str]:
+    if request.rel_url.raw_query_string.count("&") >= QUERY_PARAMETERS_MAX:
+        raise InvalidParameter(
+            f"the query has more than {QUERY_PARAMETERS_MAX} parameters; give only those of this "
+            "route, and each only once"
+        )
+    return request.query
 
 
 def _parse_choice(choices: tuple[str, ...], text: str) -> str:
@@ -503,7 +514,7 @@ class Route:
         if not (request.query_string or self._needs_parameters):
             return {}  # This shortcut matters for the submission of single transactions.
         # The query of a web page belongs to the browser. Other sites append to the links they show.
-        query: Mapping[str, str] = {} if self.media_type == "text/html" else request.query
+        query: Mapping[str, str] = {} if self.media_type == "text/html" else _query_of(request)
         texts = {**query, **request.match_info}
         # A repeated name counts once in `texts`, but every time in the query and the path.
         if len(texts) < len(query) + len(request.match_info):

@@ -199,11 +199,14 @@ class HttpConnection(asyncio.Protocol):
         if self.client.is_trusted:
             return  # Its memory is not counted.
         size_bytes = self._input_bytes + self._reserved_bytes + self._output_bytes
+        # Input that may be headers counts twice. aiohttp keeps them both as bytes and as text, and
+        # one emoji makes Python store every character of a text in four bytes.
         if self.is_busy:
             pipelined_bytes = max(0, self._input_bytes - self._request_bytes)
+            size_bytes += self._header_bytes + pipelined_bytes
             size_bytes += min(PARSED_SIZE_FACTOR * pipelined_bytes, PIPELINE_BYTES_MAX)
         else:
-            size_bytes += self._header_bytes
+            size_bytes += self._input_bytes + 2 * self._header_bytes
         self._table.set_memory(self, size_bytes)
 
 

@@ -55,26 +55,37 @@ class AcyclicRequestHandler(web.RequestHandler):
 
 
 class _Parser:
-    """Wraps aiohttp's parser. It returns the first error without a traceback, and then stops."""
+    """Wraps aiohttp's parser, and returns its errors without their tracebacks.
+
+    The connection closes after an error or a chunked request. Later input is therefore ignored,
+    because more errors or tiny chunks would take many times the memory that is counted for them.
+    """
 
     def __init__(self, parser: HttpRequestParser) -> None:
         self._parser = parser
-        self._has_failed = False
+        self._has_stopped = False
+        self._has_chunked_request = False
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._parser, name)
 
     def feed_data(self, data: bytes) -> tuple[Sequence[object], bool, bytes]:
         """Return the new requests, whether the last asks for an upgrade, and the input after it."""
-        if self._has_failed:
+        if self._has_stopped:
             return [], False, b""
         try:
-            return self._parser.feed_data(data)
+            requests, is_upgrade, rest = self._parser.feed_data(data)
         except HttpProcessingError as error:
-            self._has_failed = True
+            self._has_stopped = True
             message = error.message[:PARSE_ERROR_CHARACTERS_MAX]
             failure = _ErrInfo(status=400, exc=HttpProcessingError(), message=message)
             return [(failure, EMPTY_PAYLOAD)], False, b""
+        for index, (head, _body) in enumerate(requests):
+            if self._has_chunked_request:
+                self._has_stopped = True
+                return requests[:index], False, b""
+            self._has_chunked_request = head.chunked
+        return requests, is_upgrade, rest
 
 
 def release_unmatched_route(match_info: web.UrlMappingMatchInfo) -> None:

@@ -56,6 +56,8 @@ from node.node import Node
 
 BATCH_TRANSACTIONS_MAX: Final = 1000
 """Maximum number of transactions in a batch. Verifying their signatures takes about 20 ms."""
+BATCH_ITEM_MEMORY_BYTES: Final = 128
+"""Estimated memory overhead of a queued transaction. It counts toward ``http.buffer_mib``."""
 WAIT_S: Final = 10.0
 """Default time for which a request waits for a block."""
 PRUNED_DETAIL: Final = (
@@ -164,6 +166,7 @@ async def submit_batch(
     Args:
         body: A JSON array of hex strings, or a msgpack array of binary values.
     """
+    request[CONNECTION].reserve(BATCH_ITEM_MEMORY_BYTES * len(body))
     results = await submit_for_client(node, request, body)
 
     # Serializing each outcome separately would be slow. Most outcomes are "pending" and differ only

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import select
 import socket
 import threading
@@ -239,6 +240,62 @@ def test_memory_is_bounded_and_taken_from_the_client_that_uses_the_most(
         assert read_response(honest).document["code"] == "malformed_encoding"
 
 
+WIDE_TEXT = "\N{GRINNING FACE}" + "x" * 8000
+WIDE_HEADERS = request_bytes("/v1/status", None, **{f"X{n}": WIDE_TEXT for n in range(60)})
+STREAM = request_bytes("/v1/events")
+CHUNKED_HEAD = request_bytes("/v1/status", Transfer_Encoding="chunked")
+TINY_CHUNKS = CHUNKED_HEAD + b"2\r\nab\r\n" * 5000 + b"0\r\n\r\n"
+
+
+@pytest.mark.parametrize(
+    "sent",
+    [WIDE_HEADERS[:-2], STREAM + WIDE_HEADERS * 8, STREAM + TINY_CHUNKS * 30],
+    ids=["unfinished headers", "pipelined headers", "pipelined chunks"],
+)
+def test_parsed_input_takes_at_most_three_times_its_counted_memory(
+    served: Served, sent: bytes
+) -> None:
+    parse = HttpConnection._parse  # noqa: SLF001 - nothing else shows that input has been parsed
+    parsed_sizes: list[int] = []
+
+    def parse_and_count(connection: HttpConnection, data: bytes) -> float:
+        seconds = parse(connection, data)
+        parsed_sizes.append(len(data))
+        return seconds
+
+    with limited_server(served) as limited, patch.object(HttpConnection, "_parse", parse_and_count):
+        tracemalloc.start()
+        try:
+            limited.connect(ATTACKER, sent)
+            wait_until(lambda: sum(parsed_sizes) == len(sent))
+            wait_until(lambda: tracemalloc.get_traced_memory()[0] < 3 * limited.table.memory_bytes)
+        finally:
+            tracemalloc.stop()
+
+
+@pytest.mark.parametrize(
+    ("route", "document", "counted_bytes_min"),
+    [("batch", ["ab"] * 1000, 100_000), ("prepare", {"memo": WIDE_TEXT}, 4 * len(WIDE_TEXT))],
+    ids=["batch", "prepare"],
+)
+def test_a_body_counts_the_memory_of_its_decoded_form(
+    served: Served, route: str, document: object, counted_bytes_min: int
+) -> None:
+    sent = request_bytes(f"/v1/transactions/{route}", json.dumps(document).encode())
+    with (
+        limited_server(served) as limited,
+        patch.object(HttpConnection, "reserve") as reserve,
+    ):
+        read_response(limited.connect(ATTACKER, sent.replace(b"msgpack", b"json")))
+    assert sum(call.args[0] for call in reserve.call_args_list) > counted_bytes_min
+
+
+def test_a_query_with_too_many_parameters_is_not_parsed(served: Served) -> None:
+    response = served.api.request("GET", "/v1/status?" + "&".join(["a"] * 33))
+    assert response.document["code"] == "invalid_parameter"
+    assert "more than 32 parameters" in response.document["detail"]
+
+
 def test_a_dry_run_counts_the_memory_of_its_decoded_transaction(served: Served) -> None:
     """Dry runs take turns, so the node holds the decoded forms of all of them at once."""
     fields = [{"reference": f"dry-{number}", "document": "d" * 64} for number in range(100)]
@@ -259,7 +316,7 @@ def test_memory_is_released_after_each_request(served: Served) -> None:
         for sent in (request_bytes("/v1/blocks"), request_bytes("/v1/transactions", bytes(9000))):
             connection.sendall(sent)
             read_response(connection)
-            wait_until(lambda: limited.table.memory_bytes < 200)
+            wait_until(lambda: limited.table.memory_bytes < 400)
         assert len(limited.table) == 1
 
 
