@@ -204,6 +204,8 @@ class Channel(asyncio.Protocol):
         self._has_received = False
         self._is_flush_scheduled = False
         self._is_reading_paused = False
+        self._hello_timer: asyncio.TimerHandle | None = None
+        self._resume_timer: asyncio.TimerHandle | None = None
         self._write_paused_since_s: float | None = None
         """Time at which asyncio's write buffer became full, or None if it has room."""
 
@@ -317,7 +319,9 @@ class Channel(asyncio.Protocol):
         self._queue = SendQueue(queue_limits, peer.traffic)
         self.connection = Connection(own_hello, node_id, limits, peer.traffic)
         self.send(frame_message(own_hello), Priority.CONSENSUS)
-        self._loop.call_later(limits.hello_s, self._owner.run_callback, self._on_hello_timeout)
+        self._hello_timer = self._loop.call_later(
+            limits.hello_s, self._owner.run_callback, self._on_hello_timeout
+        )
 
     def _on_hello_timeout(self) -> None:
         if not self.connection.is_established:
@@ -359,7 +363,9 @@ class Channel(asyncio.Protocol):
         if not self.is_closed and not self._is_reading_paused:
             self._is_reading_paused = True
             self._transport.pause_reading()
-            self._loop.call_later(pause_s, self._owner.run_callback, self._resume_reading)
+            self._resume_timer = self._loop.call_later(
+                pause_s, self._owner.run_callback, self._resume_reading
+            )
 
     def _process_frames(self, data: bytes, frames_max: int) -> None:
         """Buffer received bytes, handle up to ``frames_max`` frames, and charge the peer for it."""
@@ -415,6 +421,10 @@ class Channel(asyncio.Protocol):
         """Close the transport and notify the owner. Only the first call has an effect."""
         if not self.is_closed:
             self.is_closed = True
+            # A timer would keep the buffers in memory, and a peer can make its pause last minutes.
+            for timer in (self._hello_timer, self._resume_timer):
+                if timer is not None:
+                    timer.cancel()
             self._transport.close()
             self._owner.on_closed(self, error)
             self.handshake_done.set()

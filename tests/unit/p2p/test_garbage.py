@@ -1,8 +1,10 @@
-"""Failed connections and rejected messages leave no reference cycle that holds their buffers."""
+"""Failed connections and rejected messages leave nothing that holds their buffers."""
 
 from __future__ import annotations
 
+import weakref
 from dataclasses import replace
+from unittest.mock import patch
 
 import pytest
 
@@ -12,7 +14,7 @@ from p2p.protocol import encode_frame, frame_message
 from p2p.tls import MeteredTls
 from tests.support.garbage import no_garbage
 from tests.unit.p2p.conftest import Lab, inbound_config, make_hello, outbound_config
-from tests.unit.waiting import until
+from tests.unit.waiting import NEVER_S, until
 
 
 async def test_dials_of_a_peer_with_the_wrong_key_leave_no_garbage(lab: Lab) -> None:
@@ -49,3 +51,14 @@ async def test_a_duplicate_connection_leaves_no_garbage(lab: Lab) -> None:
         duplicate = await lab.connect(node, other)
         duplicate.send(make_hello(other))
         assert await duplicate.receive_goodbye_reason() == "duplicate_connection"
+
+
+async def test_no_timer_keeps_a_closed_channel_in_memory(lab: Lab) -> None:
+    node, peer = await lab.attach_raw_peer()
+    [channel] = map(weakref.ref, node.network.channels)
+    with patch.object(node.peer(peer.id).traffic, "pause_s", return_value=NEVER_S):
+        bytes_before = node.peer(peer.id).traffic.bytes_in
+        peer.writer.write(b"\0")
+        await until(lambda: node.peer(peer.id).traffic.bytes_in > bytes_before)
+    peer.transport.abort()
+    await until(lambda: channel() is None)
