@@ -67,8 +67,8 @@ replacing the database also removes it."""
 REJOIN_ADVICE: Final = (
     "start the node, and wait until /readyz returns 200 before another validator rejoins: two "
     "validators that have lost their votes at the same time can stop the network permanently. "
-    "Until the validator votes again, you can undo this step: stop the node, and move the "
-    f"previous database back. Leave {MARKER} as it is"
+    "Until the validator votes again, you can undo this step: stop the node, and move this home's "
+    f"previous database back, never that of another home. Leave {MARKER} as it is"
 )
 
 
