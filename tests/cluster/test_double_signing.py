@@ -121,4 +121,5 @@ def test_validator_that_runs_twice_is_detected_and_removed(tmp_path: Path) -> No
             assert epoch(node) == 1
         for node in (twin, original):
             wait_until("the process has stopped voting", partial(has_stopped_voting, node))
+        original.terminate()  # If it has halted, it no longer serves its chain.
         cluster.assert_equal_chains()
