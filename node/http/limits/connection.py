@@ -35,8 +35,8 @@ CONNECTION_COST_S: Final = 0.000_2
 PARSED_SIZE_FACTOR: Final = 64
 """Parsed headers occupy at most this many times their size on the wire."""
 PIPELINE_BYTES_MAX: Final = 1024 * 1024
-"""Upper bound on the memory of pipelined requests, which a client sends without waiting for the
-previous response. aiohttp parses at most 32 of them in advance."""
+"""Limit on the estimated overhead of pipelined requests, which a client sends without waiting for
+the previous response. aiohttp parses at most 32 of them in advance."""
 
 CONNECTION: Final = web.RequestKey["HttpConnection"]("connection")
 """The key under which a request stores its connection."""
@@ -199,8 +199,8 @@ class HttpConnection(asyncio.Protocol):
         if self.client.is_trusted:
             return  # Its memory is not counted.
         size_bytes = self._input_bytes + self._reserved_bytes + self._output_bytes
-        # Input that may be headers counts twice. aiohttp keeps them both as bytes and as text, and
-        # one emoji makes Python store every character of a text in four bytes.
+        # Input that may be headers counts twice, because aiohttp keeps headers both as bytes and as
+        # text. In the worst case, with four bytes per character, they take 2.5 times this estimate.
         if self.is_busy:
             pipelined_bytes = max(0, self._input_bytes - self._request_bytes)
             size_bytes += self._header_bytes + pipelined_bytes
