@@ -74,6 +74,11 @@ class Metrics:
         self.loop_lag_seconds = histogram(
             "node_loop_lag_seconds", "Delay of a timer on the event loop", buckets=SHORT_SECONDS
         )
+        self.garbage_collection_seconds = histogram(
+            "node_garbage_collection_seconds",
+            "Duration of a garbage collection that the growth of the node's memory caused",
+            buckets=SHORT_SECONDS,
+        )
         self.http_requests: collections.Counter[tuple[str, str]] = collections.Counter()
         """Number of HTTP responses by route pattern and status code. The pattern is ``none`` if no
         route matched, or if the response was decided before routing. A plain dictionary is cheaper

@@ -1,4 +1,4 @@
-"""The node as an operating-system process: start-up, signals, logging and tuning.
+"""The node as an operating-system process: start-up, signals, logging, memory and tuning.
 
 Start reading at ``run``.
 """

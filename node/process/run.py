@@ -32,6 +32,7 @@ from node.home.directory import OpenHome, require_not_halted
 from node.home.members import load_peers, member_paths
 from node.http.server import serve as serve_http
 from node.node import Node
+from node.process.garbage import collect_when_memory_grows
 from node.process.logs import configure_logging
 from node.process.tuning import tune_garbage_collector, tune_process
 from storage.errors import StorageError
@@ -163,6 +164,8 @@ async def _serve(node: Node, environment: Mapping[str, str], parent_id: int | No
             node_tasks = [group.create_task(node.run(), name="node")]
             http_task = group.create_task(serve_http(node), name="http")
             node_tasks.append(group.create_task(_watch_members(node, environment), name="members"))
+            collector = collect_when_memory_grows(node.metrics)
+            node_tasks.append(group.create_task(collector, name="garbage"))
             if parent_id is not None:
                 watcher = _stop_with_parent(parent_id, stop)
                 node_tasks.append(group.create_task(watcher, name="parent"))

@@ -40,8 +40,8 @@ THREAD_SWITCH_INTERVAL_S: Final = 0.0005
 GC_THRESHOLD: Final = 100_000
 """Net number of new container objects that triggers a garbage collection. A pending transaction
 consists of three container objects and has no reference cycle, so collecting it would free nothing.
-The threshold is high so that filling the mempool should not trigger a collection. Bad input must
-therefore leave no cycle that holds a buffer (see ``node.http.limits.cycles``)."""
+The threshold is high so that filling the mempool should not trigger a collection.
+``node.process.garbage`` bounds the memory that cycles hold in the meantime."""
 
 OPEN_FILES_WANTED: Final = 16_384
 """Requested limit on file descriptors. It covers the largest ``http.connections_max``, the HTTP

@@ -6,7 +6,7 @@ import asyncio
 import signal
 from contextlib import suppress
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -61,3 +61,16 @@ def test_the_http_server_stops_before_the_node(monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr(process, "serve_http", lambda _: run("server", 9))
     assert process.run_process(Path(), {}) == 0
     assert ended == ["server", "node"]
+
+
+@pytest.mark.usefixtures("isolated_process")
+def test_a_running_node_collects_garbage(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def run() -> None:
+        signal.raise_signal(signal.SIGTERM)
+
+    collector = AsyncMock()
+    monkeypatch.setattr(process, "collect_when_memory_grows", collector)
+    monkeypatch.setattr(process, "Node", lambda _: Mock(run=run))
+    monkeypatch.setattr(process, "serve_http", lambda _: asyncio.sleep(0))
+    assert process.run_process(Path(), {}) == 0
+    collector.assert_awaited_once()
