@@ -23,9 +23,11 @@ from tests.unit.waiting import wait_until
 NOISE = b"\1" * 10_000
 STREAM = request_bytes("/v1/events")
 UPGRADE = request_bytes("/v1/status", Connection="upgrade", Upgrade="websocket")
+BAD_URL = request_bytes("http://[]@/")
 FAILURES = {
     "noise": NOISE,
     "noise after an upgrade": UPGRADE + NOISE,
+    "bad URL after an upgrade": UPGRADE + BAD_URL,
     "long header": request_bytes("/", X="x" * 9000),
     "no target": b"CONNECT \r\nHost: localhost\r\n\r\n",
     "unknown path": request_bytes("/v1/unknown"),
@@ -68,6 +70,14 @@ def test_the_response_to_noise_quotes_only_its_start(served: Served) -> None:
         response = read_response(connection)
     assert response.status == 400
     assert len(response.body) == PARSE_ERROR_CHARACTERS_MAX
+
+
+def test_a_url_that_the_parser_fails_on_gets_a_quiet_400(
+    served: Served, caplog: pytest.LogCaptureFixture
+) -> None:
+    with served.connect(BAD_URL) as connection:
+        assert read_response(connection).status == 400
+    assert "Traceback" not in caplog.text
 
 
 def test_case_and_parameters_of_a_media_type_are_ignored(served: Served) -> None:
