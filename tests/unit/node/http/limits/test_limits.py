@@ -11,6 +11,7 @@ from time import perf_counter
 from unittest.mock import patch
 
 import pytest
+from aiohttp import web
 
 from node.http.limits import budget
 from node.http.limits import per_request as limits
@@ -339,6 +340,28 @@ def test_idle_connections_keep_neither_their_last_body_nor_their_last_response(
         assert statuses == [400, 200] * 20
         assert len(limited.table) >= len(statuses)
         assert retained_bytes < 2 * MIB
+
+
+def test_a_refused_request_keeps_its_connection_but_not_its_unread_body(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    requests: list[web.BaseRequest] = []
+    monkeypatch.setattr(
+        "node.http.middleware._validate_headers", lambda _node, request: requests.append(request)
+    )
+    with served.connect(request_bytes("/v1/unknown", b"unread")) as connection:
+        assert read_response(connection).status == 404
+        assert requests[-1].content.at_eof()
+        connection.sendall(request_bytes("/healthz"))
+        assert read_response(connection).status == 200
+
+
+def test_a_connect_request_cannot_pass_off_later_requests_as_its_body(served: Served) -> None:
+    """They would stay in memory without being counted."""
+    hidden = request_bytes("/healthz", Connection="close")
+    sent = request_bytes("localhost:80", hidden).replace(b"POST", b"CONNECT")
+    with served.connect(sent) as connection:
+        assert read_until_closed(connection).count(b"HTTP/1.1") == 1
 
 
 # --- Proxies --------------------------------------------------------------------------------------
