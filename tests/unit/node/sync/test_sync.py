@@ -166,6 +166,29 @@ async def test_the_whole_chain_is_fetched_with_a_certificate_for_each_epoch(
 
 # --- Dishonest and slow peers ---------------------------------------------------------------------
 
+
+async def test_an_unanswered_request_does_not_keep_the_pages_of_a_finished_fetch(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def send_one_page(request: Request) -> Response:
+        harness.unresponsive.add(LIAR)
+        response = cast("ChainResponse", harness.honest(request))
+        return replace(response, blocks=response.blocks[:1], certificate=None)
+
+    harness.peers = {LIAR: send_one_page}
+    monkeypatch.setattr(ChainFetch, "stagger_ms", 1)
+    syncing = asyncio.create_task(harness.sync())
+    await until(lambda: len(harness.tasks) == 2)
+    fetch = cast("ChainFetch", harness.fetcher._chain_fetch)  # noqa: SLF001
+    assert fetch._segments[LIAR].blocks  # noqa: SLF001
+    harness.mark_executed(Height(1), is_boundary=False)  # This ends the fetch.
+    await syncing
+    assert not fetch._segments[LIAR].blocks  # noqa: SLF001
+    late = harness.honest(GetChain(1, 2, 1))
+    assert fetch.on_response(LIAR, late, now_ms=0) is None
+    assert harness.penalties == []
+
+
 Edit = Callable[[Block], Block]
 
 
