@@ -3,7 +3,8 @@
 The cost of a message varies a thousandfold, so a limit on the number of messages is not enough.
 The node measures the time that it spends on each peer, and charges it to that peer's
 :class:`CpuBudget`. While the budget is overdrawn, the node neither reads from the peer nor serves
-its requests. No message is lost, and the peer is not penalized.
+its requests, and rejects its new connections. An open connection loses no message, and the peer is
+not penalized.
 
 Validators form one :class:`BudgetGroup` and observers form another, so observers cannot use the
 time that consensus needs. While a group as a whole is over its limit, each member is held to an
