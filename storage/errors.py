@@ -21,12 +21,12 @@ from ledger.values import time_text
 if TYPE_CHECKING:
     from pathlib import Path
 
-OLD_HOME_WARNING: Final = (
-    "Never start a home if, since it last ran, its validator may have voted on this chain from "
-    "another home, even if a lost disk returns. If the validator has ever had another home, first "
-    "read section 5 of docs/operating.md"
+OLD_DATABASE_WARNING: Final = (
+    "Never start a node with a database if, since a node last ran with that database, its "
+    "validator may have voted on this chain from another home, even if a lost disk returns. If the "
+    "validator has ever had another home, first read section 5 of docs/operating.md"
 )
-"""Precedes the advice to put files back. An old home passes every check, and could vote twice."""
+"""Precedes the advice to put files back. No check notices votes from another home."""
 
 MARKER_ADVICE: Final = (
     "If signer.json was moved with the database, move it back too, before you start the node. "

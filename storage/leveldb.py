@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Final, cast
 
 from storage.errors import (
     MARKER_ADVICE,
-    OLD_HOME_WARNING,
+    OLD_DATABASE_WARNING,
     OpenError,
     StorageError,
     StoreCorrupt,
@@ -385,7 +385,7 @@ def missing_database_error(path: Path, reason: str) -> OpenError:
     """Return the error for a database that is absent or incomplete."""
     return OpenError(
         "store_missing",
-        f"no database in {path}: {reason}. {OLD_HOME_WARNING}. Otherwise, if the database was "
+        f"no database in {path}: {reason}. {OLD_DATABASE_WARNING}. Otherwise, if the database was "
         f"moved, put it back. {MARKER_ADVICE}. If this node has never run, not even on another "
         f"disk, run `mbi node init`. {replacement_advice(path)}",
     )

@@ -50,7 +50,7 @@ from ledger.values import Digest
 from storage.chain import ChainStore
 from storage.errors import (
     MARKER_ADVICE,
-    OLD_HOME_WARNING,
+    OLD_DATABASE_WARNING,
     OpenError,
     StoreCorrupt,
     WriteError,
@@ -183,7 +183,7 @@ def create_database(
     if path_exists(marker_path) and not rejoin:
         raise OpenError(
             "marker_exists",
-            f"{marker_path} shows that this node may have voted before. {OLD_HOME_WARNING}. "
+            f"{marker_path} shows that this node may have voted before. {OLD_DATABASE_WARNING}. "
             f"Otherwise, if the database was moved, put it back. {replacement_advice(path)}",
         )
     with staged_database(path, marker_path, chain_id, owner) as store:
@@ -285,7 +285,7 @@ def open_database(
                 "wrong_node",
                 f"the database in {path} belongs to the node {owner.hex()}, but the keys are those "
                 f"of the node {node_id.hex()}. With this database, that node could vote twice, so "
-                f"nothing was changed. {OLD_HOME_WARNING}. "
+                f"nothing was changed. {OLD_DATABASE_WARNING}. "
                 "Otherwise, put the right keys or the right database back. "
                 f"{MARKER_ADVICE}. A validator moves only with its whole home. "
                 f"{replacement_advice(path)}",

@@ -44,7 +44,7 @@ from node.home.files import replace_file
 from node.home.keyfiles import open_key, read_key, read_passphrase_file
 from p2p.identity import Identity
 from storage.chain import ChainStore
-from storage.errors import replacement_advice
+from storage.errors import OLD_DATABASE_WARNING, replacement_advice
 from storage.files import path_exists
 from storage.idempotency import idempotency_entries
 from storage.kv import Batch, KeyValueStore
@@ -67,8 +67,9 @@ replacing the database also removes it."""
 REJOIN_ADVICE: Final = (
     "start the node, and wait until /readyz returns 200 before another validator rejoins: two "
     "validators that have lost their votes at the same time can stop the network permanently. "
-    "Until the validator votes again, you can undo this step: stop the node, and move this home's "
-    f"previous database back, never that of another home. Leave {MARKER} as it is"
+    f"{OLD_DATABASE_WARNING}. Only if that rule allows this home's previous database can you undo "
+    "this step until the validator votes again: stop the node, and move that database back, never "
+    f"that of another home. Leave {MARKER} as it is"
 )
 
 

@@ -83,9 +83,12 @@ def rejoin(session: Session, /, **options: Any) -> None:
     command refuses if the validator set has no such quorum, and warns if too few are voting now. It
     asks the node given with --node, and uses the set in the genesis if that node does not respond.
 
-    Until the validator votes again, you can undo this command: stop the node, and move the previous
-    database back. Rejoin only one validator at a time, and wait until it is ready before you rejoin
-    the next one.
+    Rejoin only one validator at a time, and wait until it is ready before you rejoin the next one.
+
+    Never start a node with a database if, since a node last ran with that database, its validator
+    may have voted on this chain from another home (section 5 of docs/operating.md). Only if that
+    rule allows this home's previous database can you undo this command until the validator votes
+    again: stop the node, and move that database back.
 
     \b
     Example:

@@ -18,10 +18,10 @@ from mbi.errors import MbiError, OperationFailed, UsageError
 from mbi.results import Json
 from mbi.sdk.client import Client
 from node.home.directory import NODE_KEY, is_observer_home, read_node_key
-from storage.errors import OLD_HOME_WARNING
+from storage.errors import OLD_DATABASE_WARNING
 
 ALTERNATIVES: Final = (
-    f"{OLD_HOME_WARNING}. Otherwise, if this home's previous database is intact, put it back: "
+    f"{OLD_DATABASE_WARNING}. Otherwise, if this home's previous database is intact, put it back: "
     "run the release that wrote it, and add an archive as a peer if it is too far behind "
     "(see the same section)"
 )

@@ -103,7 +103,7 @@ def test_an_incomplete_database_is_rejected_and_not_replaced(
 
 
 def test_the_advice_to_put_a_database_back_follows_a_warning(tmp_path: Path) -> None:
-    with raises_storage_error("store_missing", "Never start a home.*another home.*put it back"):
+    with raises_storage_error("store_missing", "ran with that database.*another home.*put it back"):
         LevelDBStore.open(tmp_path / "data")
 
 
