@@ -13,6 +13,7 @@ from __future__ import annotations
 import os
 import re
 from functools import cached_property
+from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
 from urllib.parse import quote
@@ -192,6 +193,7 @@ class LocalCommand(click.Command):
         if not args and self.no_args_is_help:
             args = ["--help"]
         if not ctx.resilient_parsing:  # Shell completion parses unfinished command lines.
+            self._reject_options_as_values(ctx, args)
             self._reject_repeated_options(ctx, args)
         has_detached_unit = "minor" in args  # Parsing consumes the list.
         try:
@@ -201,6 +203,34 @@ class LocalCommand(click.Command):
                 raise
             problem = error.format_message().rstrip(".")
             raise click.UsageError(f"{problem}; {MINOR_UNITS_ADVICE}", ctx) from error
+
+    def _reject_options_as_values(self, ctx: click.Context, args: list[str]) -> None:
+        """Reject ``--memo --dry-run``, which is what a shell makes of ``--memo $EMPTY --dry-run``.
+
+        By default, click takes the second option as the value of the first. Its parser does not
+        report whether a value was a separate word, so this method reads the words itself.
+        """
+        value_counts = {
+            name: 0 if option.is_flag else option.nargs
+            for option in self.get_params(ctx)
+            if isinstance(option, click.Option)
+            for name in (*option.opts, *option.secondary_opts)
+        }
+        normalize = ctx.token_normalize_func or str
+        words = (normalize(word) if word.startswith("-") else word for word in args)
+        for word in words:
+            if word == "--":
+                return
+            for value in islice(words, value_counts.get(word, 0)):
+                name = value.partition("=")[0]
+                short_names = {f"-{letter}" for letter in name[1:]}  # -yh means -y -h.
+                is_cluster = name[:2] in value_counts and short_names.issubset(value_counts)
+                if name in value_counts or is_cluster:
+                    raise click.UsageError(
+                        f"option {word} needs a value, but is followed by the option {name}; "
+                        f"add the value, and write {word}=VALUE if it looks like an option",
+                        ctx,
+                    )
 
     def _reject_repeated_options(self, ctx: click.Context, args: list[str]) -> None:
         """Reject a repeated single-value option. By default, click silently uses the last value."""
