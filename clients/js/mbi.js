@@ -355,6 +355,11 @@ export class Client {
     this.#timeoutMs = toWire(timeoutMs, TIMEOUT, "timeoutMs");
   }
 
+  /** This keeps Vue from wrapping the client in a proxy, which cannot reach private fields. */
+  get [Symbol.toStringTag]() {
+    return "Client";
+  }
+
   /**
    * Send a GET request, or a POST request if there is a body. If this client is over the node's
    * limits, the request is sent again after `Retry-After`, up to three times.

@@ -44,6 +44,13 @@ test("keys and addresses match the test vectors", async () => {
   assert.throws(() => parseAddress(mistyped), /mistyped/);
 });
 
+test("a client works in the reactive state of Vue", async () => {
+  // Vue decides in this way whether to wrap an instance of a class.
+  const isWrapped = Object.prototype.toString.call(client) === "[object Object]";
+  const stored = isWrapped ? new Proxy(client, {}) : client;
+  assert.ok((await stored.request("/v1/status")).chain_id);
+});
+
 test("a request that is rate limited is sent again", async (context) => {
   const codes = ["rate_limited", "too_many_connections", "sender_quota"];
   const server = createServer((request, response) => {
