@@ -21,7 +21,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import Any, Final, Literal
+from typing import Any, BinaryIO, Final, Literal
 
 import click
 
@@ -288,7 +288,7 @@ def status(session: Session, network: LocalNetwork) -> None:
 
 @localnet.command()
 @_node_argument
-@click.option("-f", "--follow", is_flag=True, help="Keep printing new lines until Ctrl-C.")
+@click.option("-f", "--follow", is_flag=True, help="Print new lines until Ctrl-C or a reset.")
 @click.option(
     "--lines",
     type=click.IntRange(min=0),
@@ -311,10 +311,26 @@ def logs(session: Session, name: str, network: LocalNetwork, follow: bool, lines
         file.seek(0, os.SEEK_END)
         unfinished = b""  # The start of a line whose newline has not been written yet.
         while True:
+            is_current = _is_current_log(file, path)  # Checked first, so no last line is missed.
             *complete_lines, unfinished = (unfinished + file.read()).split(b"\n")
             for new_line in complete_lines:
                 print_stream_line(escape_controls(new_line.decode(errors="replace")))
+            if not is_current:
+                raise OperationFailed(
+                    f"{path} was deleted, replaced or truncated; "
+                    "start or restart the node, and repeat this command"
+                )
             time.sleep(POLL_INTERVAL_S)
+
+
+def _is_current_log(file: BinaryIO, path: Path) -> bool:
+    """Return whether the open file is still at ``path`` and is as long as the part already read."""
+    try:
+        at_path = path.stat()
+    except FileNotFoundError:
+        return False
+    is_same_file = os.path.samestat(at_path, os.fstat(file.fileno()))
+    return is_same_file and at_path.st_size >= file.tell()
 
 
 @localnet.command(params=[YES_OPTION])
