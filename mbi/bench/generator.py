@@ -17,6 +17,7 @@ blocks that :mod:`mbi.bench.reader` delivers.
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable
@@ -48,6 +49,8 @@ STALL_S: Final = 2.0
 """If no transaction is finalized for this long, the benchmark checks whether any are pending."""
 DRAIN_TIMEOUT_S: Final = 30.0
 """If no transaction is finalized for this long, the benchmark stops waiting for the rest."""
+GOSSIP_S_MAX: Final = 1.0
+"""Time allowed for an admitted transaction to reach the mempools of the other nodes."""
 PROOF_AGE_BLOCKS: Final = 8
 """Proofs are requested for transactions that are about this many blocks old, because a transaction
 can be proven only after a later block is final."""
@@ -79,6 +82,16 @@ class _Status(Struct):
 
 class _Mempool(Struct):
     transactions: int
+    oldest_age_ms: int | None
+
+
+class _Submission(Struct, gc=False):
+    """The attempts to submit one request's transactions."""
+
+    url: NodeUrl
+    """The node that was tried last."""
+    ended_s: float = math.inf
+    """Time at which the last attempt ended. It is infinite until then."""
 
 
 class _Reply(NamedTuple):
@@ -124,8 +137,8 @@ class Generator:
         self._numbers = range(load.sent, load.sent + stage.transactions)
         self._numbers_by_id = {load.ids[number]: number for number in self._numbers}
         self._next_number = load.sent
-        self._in_flight: dict[int, NodeUrl] = {}
-        """The node to which each transaction was sent, as long as its outcome is awaited."""
+        self._in_flight: dict[int, _Submission] = {}
+        """The submission of each transaction, as long as its outcome is awaited."""
         self._has_room = asyncio.Event()
         """Set when the number of transactions in flight may have fallen, and when the load ends."""
         self._connections: dict[NodeUrl, list[HttpConnection]] = {url: [] for url in target.urls}
@@ -154,12 +167,14 @@ class Generator:
         usage_before = await sample_usage(self._target)
         self._started_s = time.monotonic()
         self.recording.load_s = self._stage.duration_s
+        is_closed_loop = self._stage.concurrency is not None
         try:
             await _run_until_first_finishes(
                 self._send_load(),
                 self._supervise(on_tick),
                 self._reader.run(),
                 *map(self._check_health_forever, self._target.urls),
+                *map(self._release_lost_forever, self._target.urls if is_closed_loop else ()),
             )
         finally:
             for url in self._target.urls:
@@ -260,9 +275,11 @@ class Generator:
         # another node then proves nothing, so it is not recorded.
         may_be_admitted = False
         reply = _NO_RESPONSE
-        awaited: Iterable[int] = numbers
-        for url in self._available(connections):
-            self._in_flight.update(dict.fromkeys(awaited, url))
+        urls = self._available(connections)
+        submission = _Submission(url=urls[0])
+        self._in_flight.update(dict.fromkeys(numbers, submission))
+        for url in urls:
+            submission.url = url
             try:
                 response = await connections[url].request(*request)
                 reply = _interpret(response, numbers, is_batch=is_batch)
@@ -274,20 +291,17 @@ class Generator:
             if not reply.should_try_next:
                 break
             self._unavailable.add(url)
-            # Transactions that reached a block meanwhile must not count as in flight again.
-            awaited = filter(self._is_not_in_block, numbers)
+        submission.ended_s = self.elapsed_s
         if not may_be_admitted:
             self.recording.rejected.update(reply.rejections)
-        # If the last attempt got no response, the transactions may be lost. Waiting for them would
-        # block a closed loop.
-        no_longer_awaited = numbers if reply.error else reply.rejections
-        for number in no_longer_awaited:
-            self._in_flight.pop(number, None)
-            self._has_room.set()
+            self._release(reply.rejections)
         return reply
 
-    def _is_not_in_block(self, number: int) -> bool:
-        return number not in self.recording.succeeded_s and number not in self.recording.failed
+    def _release(self, numbers: Iterable[int]) -> None:
+        """Stop counting these transactions as in flight."""
+        for number in numbers:
+            self._in_flight.pop(number, None)
+            self._has_room.set()
 
     async def _read_after(self, numbers: range, connections: dict[NodeUrl, HttpConnection]) -> None:
         """Send the read requests that accompany these transactions, one at a time."""
@@ -401,10 +415,37 @@ class Generator:
         if len(self._unavailable) == len(self._target.urls):
             return  # No other node could take over the load.
         self._close_connections(url)
-        # Transactions that the node had not sent to its peers are lost. They would block a closed
-        # loop if they still counted as in flight.
-        self._in_flight = {number: to for number, to in self._in_flight.items() if to is not url}
-        self._has_room.set()
+
+    async def _release_lost_forever(self, url: NodeUrl) -> None:
+        """Keep lost transactions from blocking a closed loop."""
+        with closing(HttpConnection(url, HEALTH_TIMEOUT_S)) as connection:
+            while True:
+                await asyncio.sleep(HEALTH_INTERVAL_S)
+                with suppress(Unreachable, msgspec.DecodeError):
+                    self._release(await self._find_lost(url, connection))
+
+    async def _find_lost(self, url: NodeUrl, connection: HttpConnection) -> list[int]:
+        """Return the transactions in flight that are in neither this node's mempool nor a block.
+
+        This covers those that were sent to this node or to an unavailable one. The health checks
+        cannot tell: a paused node keeps its mempool, and a node can restart between two checks.
+        """
+        asked_s = self.elapsed_s
+        response = await connection.request("/v1/mempool")
+        mempool = msgspec.json.decode(response.body, type=_Mempool)
+        oldest_pending_s = asked_s - (mempool.oldest_age_ms or 0) / 1000
+        urls = self._unavailable | {url}
+        missing = [
+            number
+            for number, submission in self._in_flight.items()
+            if submission.ended_s + GOSSIP_S_MAX < oldest_pending_s and submission.url in urls
+        ]
+        if missing:  # They may be in final blocks that the reader has not delivered yet.
+            response = await connection.request("/v1/status")
+            status = msgspec.json.decode(response.body, type=_Status)
+            while not self._reader.has_read(status.network_height):  # noqa: ASYNC110
+                await asyncio.sleep(POLL_INTERVAL_S)
+        return [number for number in missing if number in self._in_flight]
 
     def _close_connections(self, url: NodeUrl) -> None:
         for connection in self._connections[url]:

@@ -81,7 +81,11 @@ class BlockReader:
     @property
     def has_unread_blocks(self) -> bool:
         """Whether a block is known to be final, but has not arrived."""
-        return min(self._next_heights) <= self.known_height
+        return not self.has_read(self.known_height)
+
+    def has_read(self, height: int) -> bool:
+        """Return whether all blocks up to this height have arrived."""
+        return height < min(self._next_heights)
 
     def on_status(self, url: NodeUrl, height: int) -> None:
         """Record the height that a node has just reported."""

@@ -1,0 +1,173 @@
+"""The benchmark's closed loop on nodes that fail, hang or are slow."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import math
+import time
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+
+import msgpack
+import pytest
+
+from mbi.bench.generator import Generator
+from mbi.bench.http import HttpResponse
+from mbi.bench.load import Load, Stage
+from mbi.bench.recording import Recording
+from mbi.errors import Unreachable
+from mbi.sdk.urls import NodeUrl
+from tests.unit.mbi.test_bench import KEYS, SEARCH, make_target
+
+IN_FLIGHT = 4
+DEADLINE_S = 30
+
+
+async def until(condition: Callable[[], object]) -> None:
+    async with asyncio.timeout(DEADLINE_S):
+        while not condition():  # noqa: ASYNC110
+            await asyncio.sleep(0.001)
+
+
+class Node:
+    """A node that admits every transaction, and finalizes none by itself."""
+
+    def __init__(self) -> None:
+        self.is_down = False
+        self.holds_submissions = False
+        self.height = 0
+        self.blocks: dict[str, bytes] = {}
+        self.mempool: dict[int, float] = {}
+        """The arrival time of each pending transaction, by number."""
+        self.checks = 0
+
+    async def pass_checks(self) -> None:
+        """Give the generator many opportunities to act on the current state."""
+        checks = self.checks + 20
+        await until(lambda: self.checks >= checks)
+
+    def respond(self, path: str, body: bytes) -> bytes:
+        self.checks += path == "/v1/status"
+        if self.is_down:
+            raise Unreachable("the node is down")
+        now_s = time.monotonic()
+        if body:
+            self.mempool.setdefault(int(json.loads(body)["tx"], 16), now_s)
+        ages_ms = [math.ceil((now_s - arrival_s) * 1000) for arrival_s in self.mempool.values()]
+        documents = {
+            "/v1/transactions": {"status": "pending"},
+            "/v1/status": {"height": self.height, "network_height": self.height},
+            "/v1/mempool": {
+                "transactions": len(self.mempool),
+                "oldest_age_ms": max(ages_ms, default=None),
+            },
+        }
+        return self.blocks.get(path) or json.dumps(documents.get(path)).encode()
+
+
+class Connection:
+    """Replaces ``HttpConnection``, so that no test depends on a socket's timeout."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._is_closed = False
+
+    async def open(self) -> None:
+        self._is_closed = False
+
+    async def request(self, path: str, body: bytes = b"", media_type: str = "") -> HttpResponse:
+        await self.open()
+        if body:
+            await until(lambda: self._is_closed or not self._node.holds_submissions)
+        if self._is_closed:
+            raise Unreachable("the connection was closed")
+        return HttpResponse(200, self._node.respond(path.partition("?")[0], body), 0)
+
+    def close(self) -> None:
+        self._is_closed = True
+
+
+@asynccontextmanager
+async def closed_loop(*nodes: Node) -> AsyncIterator[Recording]:
+    """Run a closed loop in the background, and wait until it has filled all its slots."""
+    target = make_target(*(f"http://node-{index}" for index in range(len(nodes))))
+    stage = Stage(duration_s=400, transactions=250, request_size=1, concurrency=IN_FLIGHT)
+    load = Load(target, SEARCH, KEYS)
+    load.ids = load.wires = [bytes([number]) for number in range(stage.transactions)]
+
+    def connect(url: NodeUrl, _timeout_s: float = 0) -> Connection:
+        return Connection(nodes[target.urls.index(url)])
+
+    with pytest.MonkeyPatch.context() as patch:
+        for module in ("generator", "reader", "usage"):
+            patch.setattr(f"mbi.bench.{module}.HttpConnection", connect)
+        for name in ("HEALTH_INTERVAL_S", "POLL_INTERVAL_S", "GOSSIP_S_MAX"):
+            patch.setattr(f"mbi.bench.generator.{name}", 0.002)
+        patch.setattr("mbi.bench.generator.OUTAGE_S_MAX", math.inf)
+        generator = Generator(target, SEARCH, load, stage, first_height=1)
+        is_running = True
+        running = asyncio.create_task(generator.run(lambda: is_running))
+        try:
+            await until(lambda: load.sent >= IN_FLIGHT)
+            yield generator.recording
+        finally:
+            is_running = False
+            await running
+
+
+@pytest.mark.parametrize("is_outage_seen", [True, False])
+async def test_transactions_that_a_restart_lost_are_replaced(is_outage_seen: bool) -> None:
+    node = Node()
+    async with closed_loop(node):
+        node.is_down = is_outage_seen
+        await node.pass_checks()
+        node.mempool = {-1: time.monotonic()}  # Another client keeps the mempool from being empty.
+        node.is_down = False
+        await until(lambda: len(node.mempool) == 1 + IN_FLIGHT)
+
+
+@pytest.mark.parametrize("survivor", [0, 1])
+async def test_one_node_takes_the_full_load_if_the_other_never_returns(survivor: int) -> None:
+    nodes = [Node(), Node()]
+    async with closed_loop(*nodes):
+        for node in nodes:
+            node.is_down = True
+            await node.pass_checks()
+        nodes[survivor].mempool.clear()
+        nodes[survivor].is_down = False
+        await until(lambda: len(nodes[survivor].mempool) == IN_FLIGHT)
+
+
+async def test_pending_transactions_are_not_replaced_when_nodes_pause() -> None:
+    first, second = Node(), Node()
+    second.mempool = first.mempool
+    async with closed_loop(first, second) as recording:
+        for node in (first, second, first, second):
+            node.is_down = not node.is_down
+            await node.pass_checks()
+        assert len(recording.sent_s) == IN_FLIGHT
+
+
+async def test_slow_admission_and_a_late_block_do_not_raise_the_number_in_flight() -> None:
+    node = Node()
+    node.holds_submissions = True
+    async with closed_loop(node) as recording:
+        await node.pass_checks()
+        node.holds_submissions = False
+        await until(lambda: len(node.mempool) >= IN_FLIGHT)
+        ids = [bytes([number]) for number in node.mempool]
+        node.mempool.clear()
+        node.height = 1
+        await node.pass_checks()
+        assert len(recording.sent_s) == IN_FLIGHT
+        node.blocks["/v1/blocks/1/ids"] = msgpack.packb([1, 0, ids, []])
+        await until(lambda: len(node.mempool) == IN_FLIGHT)
+
+
+async def test_nothing_more_is_sent_while_no_node_responds() -> None:
+    node = Node()
+    node.is_down = True
+    async with closed_loop(node) as recording:
+        await node.pass_checks()
+        assert len(recording.sent_s) == IN_FLIGHT
