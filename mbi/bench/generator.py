@@ -259,6 +259,14 @@ class Generator:
             await self._has_room.wait()
         return False
 
+    async def _wait_for_node(self) -> bool:
+        """Wait until any node is available. Return False if the load has ended."""
+        while self.elapsed_s < self.recording.load_s:
+            if len(self._unavailable) < len(self._target.urls):
+                return True
+            await asyncio.sleep(POLL_INTERVAL_S)
+        return False
+
     def _available(self, connections: dict[NodeUrl, HttpConnection]) -> list[NodeUrl]:
         """Return the available nodes in order of preference, or all nodes if none is available."""
         return [url for url in connections if url not in self._unavailable] or list(connections)
@@ -278,7 +286,10 @@ class Generator:
         urls = self._available(connections)
         submission = _Submission(url=urls[0])
         self._in_flight.update(dict.fromkeys(numbers, submission))
-        for url in urls:
+        # Only one repetition, so that a request that always fails cannot block a closed loop.
+        may_repeat = self._stage.concurrency is not None
+        while urls:
+            url = urls.pop(0)
             submission.url = url
             try:
                 response = await connections[url].request(*request)
@@ -291,6 +302,9 @@ class Generator:
             if not reply.should_try_next:
                 break
             self._unavailable.add(url)
+            if may_repeat and not urls and await self._wait_for_node():
+                urls = self._available(connections)
+                may_repeat = False
         submission.ended_s = self.elapsed_s
         if not may_be_admitted:
             self.recording.rejected.update(reply.rejections)

@@ -171,3 +171,13 @@ async def test_nothing_more_is_sent_while_no_node_responds() -> None:
     async with closed_loop(node) as recording:
         await node.pass_checks()
         assert len(recording.sent_s) == IN_FLIGHT
+
+
+async def test_refused_transactions_are_sent_when_a_node_returns() -> None:
+    node = Node()
+    node.is_down = True
+    async with closed_loop(node) as recording:
+        await node.pass_checks()
+        node.is_down = False
+        await until(lambda: len(node.mempool) == IN_FLIGHT)
+        assert node.mempool.keys() == recording.sent_s.keys()
