@@ -386,12 +386,11 @@ class Generator:
                     self._last_response_s = self.elapsed_s
                 else:
                     self._unavailable.add(url)
+                    self._abandon(url)
                 if is_responding != was_responding:
                     change = "responds again" if is_responding else "stopped responding"
                     event = f"{self._target.node_name(url)} {change}"
                     self.recording.events.append((self.elapsed_s, event))
-                    if not is_responding:
-                        self._abandon(url)
                 was_responding = is_responding
 
     async def _read_status(self, url: NodeUrl, connection: HttpConnection) -> bool:

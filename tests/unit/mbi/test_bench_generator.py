@@ -181,3 +181,14 @@ async def test_refused_transactions_are_sent_when_a_node_returns() -> None:
         node.is_down = False
         await until(lambda: len(node.mempool) == IN_FLIGHT)
         assert node.mempool.keys() == recording.sent_s.keys()
+
+
+async def test_requests_leave_a_hanging_node_when_another_one_returns() -> None:
+    returning, hanging = Node(), Node()
+    returning.is_down = True
+    hanging.holds_submissions = True
+    async with closed_loop(returning, hanging):
+        hanging.is_down = True
+        await hanging.pass_checks()
+        returning.is_down = False
+        await until(lambda: len(returning.mempool) == IN_FLIGHT)
