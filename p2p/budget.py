@@ -19,8 +19,11 @@ BURST_S: Final = 1.0
 """Longest period over which a peer can save up its unused CPU share, to spend it in one burst."""
 
 CHARGE_S_MAX: Final = 0.1
-"""Largest single charge. No message takes this long to process. A longer measurement means that
+"""Largest charge for a message. None takes this long to process. A longer measurement means that
 this node paused, for example for garbage collection, and the peer is not charged for the excess."""
+
+DECRYPTION_CHARGE_S_MAX: Final = 1.0
+"""Largest single charge for decryption. One read full of TLS key updates takes about 0.3 s."""
 
 
 class TokenBucket:
@@ -94,9 +97,9 @@ class CpuBudget:
         self._bucket = TokenBucket(rate=1.0, burst=BURST_S)
         """A balance in seconds of elapsed time, the unit that ``BudgetGroup.charge`` returns."""
 
-    def charge(self, cpu_s: float, now_s: float) -> None:
-        """Charge the CPU time of work that this node has done for the peer."""
-        cpu_s = min(cpu_s, CHARGE_S_MAX)
+    def charge(self, cpu_s: float, now_s: float, cpu_s_max: float = CHARGE_S_MAX) -> None:
+        """Charge the CPU time of work that this node has done for the peer, up to ``cpu_s_max``."""
+        cpu_s = min(cpu_s, cpu_s_max)
         self.used_s += cpu_s
         self._bucket.take(self.group.charge(cpu_s, now_s), now_s)
 

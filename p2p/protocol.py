@@ -107,8 +107,8 @@ class Limits:
     about once in four seconds, so this is enough for 40 peers behind one address."""
     source_handshakes_burst: float = 128.0
     handshakes_per_s: float = 20.0
-    """Sustained rate of inbound TLS handshakes in total. A handshake took 6 ms in a virtual
-    machine, so this rate uses an eighth of the event loop's time."""
+    """Sustained rate of inbound TLS handshakes in total. A connection took 6 to 13 ms in
+    virtual machines, so this rate uses up to a quarter of the event loop's time."""
     handshakes_burst: float = 256.0
     peer_channels_max: int = 4
     """Maximum number of one peer's open connections, including those that have sent no Hello."""
