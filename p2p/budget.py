@@ -22,8 +22,8 @@ CHARGE_S_MAX: Final = 0.1
 """Largest charge for a message. None takes this long to process. A longer measurement means that
 this node paused, for example for garbage collection, and the peer is not charged for the excess."""
 
-DECRYPTION_CHARGE_S_MAX: Final = 1.0
-"""Largest single charge for decryption. One read full of TLS key updates takes about 0.3 s."""
+DECRYPTION_CHARGE_S_MAX: Final = 2.0
+"""Largest single charge for decryption. One read full of TLS key updates can take a second."""
 
 
 class TokenBucket:
