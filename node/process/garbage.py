@@ -24,7 +24,7 @@ from typing import Final
 from node.core.metrics import Metrics
 
 POLL_S: Final = 0.1
-"""Interval between two measurements."""
+"""Interval between two measurements on a small node."""
 
 MEMORY_GROWTH: Final = 1 / 4
 """The fraction by which the private memory may grow before a collection."""
@@ -60,11 +60,14 @@ async def collect_when_memory_grows(metrics: Metrics) -> None:
 
 async def _wait_for_growth() -> None:
     live_bytes = _private_bytes()
-    bytes_max = live_bytes + max(live_bytes * MEMORY_GROWTH, MEMORY_GROWTH_BYTES_MIN)
+    growth_bytes = max(live_bytes * MEMORY_GROWTH, MEMORY_GROWTH_BYTES_MIN)
+    bytes_max = live_bytes + growth_bytes
     allocations = sys.getallocatedblocks()
     allocations_max = allocations + max(allocations * ALLOCATION_GROWTH, ALLOCATION_GROWTH_MIN)
+    # Counting the allocations takes about 4 ms per GiB, so a larger node does it less often.
+    poll_s = POLL_S * growth_bytes / MEMORY_GROWTH_BYTES_MIN
     while True:
-        await asyncio.sleep(POLL_S)
+        await asyncio.sleep(poll_s)
         if _private_bytes() > bytes_max or sys.getallocatedblocks() > allocations_max:
             return
 

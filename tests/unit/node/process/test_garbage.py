@@ -123,3 +123,14 @@ async def test_mapped_files_cause_no_collection(tmp_path: Path) -> None:
                 assert not any(mapped[:: mmap.PAGESIZE])  # This loads every page.
                 await measurements()
         assert collection_count(metrics) == 0
+
+
+async def test_a_larger_node_is_measured_less_often() -> None:
+    sleep = Mock(side_effect=asyncio.CancelledError)
+    with (
+        patch.object(garbage, "_private_bytes", return_value=1024**3),
+        patch.object(garbage, "asyncio", Mock(sleep=sleep)),
+        pytest.raises(asyncio.CancelledError),
+    ):
+        await garbage.collect_when_memory_grows(Metrics())
+    sleep.assert_called_once_with(4 * garbage.POLL_S)
