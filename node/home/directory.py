@@ -67,9 +67,9 @@ replacing the database also removes it."""
 REJOIN_ADVICE: Final = (
     "start the node, and wait until /readyz returns 200 before another validator rejoins: two "
     "validators that have lost their votes at the same time can stop the network permanently. "
-    f"{OLD_DATABASE_WARNING}. Only if that rule allows this home's previous database can you undo "
-    "this step until the validator votes again: stop the node, and move that database back, never "
-    f"that of another home. Leave {MARKER} as it is"
+    f"{OLD_DATABASE_WARNING}. Until the validator votes again, you can undo this step, but only if "
+    "the rule above allows this home's previous database: stop the node, and move that database "
+    f"back, never that of another home. Leave {MARKER} as it is"
 )
 
 
