@@ -63,7 +63,10 @@ class MbiError(PicklableError):
 
 
 class UsageError(MbiError):
-    """An argument, a setting or an input file is invalid, so nothing was attempted."""
+    """An argument, a setting or an input file is invalid, so nothing was attempted.
+
+    A stream of events also raises this error when its client is closed.
+    """
 
     code = "usage"
     exit_code = ExitCode.USAGE

@@ -8,11 +8,13 @@ with aiohttp or asyncio, and sends the result back into the generator.
 from __future__ import annotations
 
 import asyncio
+import os
 import ssl
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mapping
 from contextlib import closing
 from datetime import datetime
 from decimal import Decimal
+from functools import partial
 from typing import Any, Final, Self, TypeVar
 
 import aiohttp
@@ -68,6 +70,10 @@ class AsyncClient:
             urls, chain_id=chain_id, timeout_s=timeout, retry=retry, headers=headers
         )
         self._connections = _Connections(ssl_context)
+        self._close_count = 0
+        """The number of calls of ``close``. A stream of events ends when it changes."""
+        self._stream_steps: set[asyncio.Task[Any]] = set()
+        """The steps on which streams of events are waiting."""
 
     def __repr__(self) -> str:
         return f"AsyncClient({', '.join(repr(node.base) for node in self._pool.nodes)})"
@@ -79,7 +85,14 @@ class AsyncClient:
         await self.close()
 
     async def close(self) -> None:
-        """Close all connections."""
+        """Close all connections, and end the streams of :meth:`deposits` and :meth:`events`.
+
+        Those streams raise :class:`mbi.UsageError`. Let other calls finish first, because they
+        lose their connections too. The client can be used again.
+        """
+        self._close_count += 1
+        for task in self._stream_steps:
+            task.cancel()
         await self._connections.close()
 
     @property
@@ -139,11 +152,11 @@ class AsyncClient:
 
     def deposits(self, address: str, *, after: str | None) -> AsyncGenerator[Deposit, None]:
         """Yield every amount that an account receives. See :meth:`mbi.Client.deposits`."""
-        return self._iterate(streams.deposits(self._pool, address, after))
+        return self._listen(streams.deposits(self._pool, address, after))
 
     def events(self, *topics: str, after: str | None) -> AsyncGenerator[Event, None]:
         """Yield the events of some topics. See :meth:`mbi.Client.events`."""
-        return self._iterate(streams.events(self._pool, topics, after))
+        return self._listen(streams.events(self._pool, topics, after))
 
     async def latest_cursor(self) -> str:
         """Return the cursor at the end of the latest block."""
@@ -161,7 +174,7 @@ class AsyncClient:
         self, path: str, *, limit: int | None = None, **query: str | int | None
     ) -> AsyncGenerator[Json, None]:
         """Yield the items of all pages of a list, or only the first ``limit`` items."""
-        return self._iterate(queries.items(self._pool, path, limit, query))
+        return self._iterate(queries.items(self._pool, path, limit, query), self._perform)
 
     async def download(self, path: str, **query: str | int | None) -> bytes:
         """Return a block or a proof in its binary form, or a statement as a CSV file."""
@@ -169,7 +182,7 @@ class AsyncClient:
 
     def snapshot(self) -> AsyncGenerator[bytes, None]:
         """Yield a node's snapshot in pieces. See :meth:`mbi.Client.snapshot`."""
-        return self._iterate(queries.snapshot(self._pool))
+        return self._iterate(queries.snapshot(self._pool), self._perform)
 
     async def _run(self, steps: Steps[T]) -> T:
         """Perform all steps of a generator, and return its return value."""
@@ -187,7 +200,9 @@ class AsyncClient:
                 value: T = stop.value
                 return value
 
-    async def _iterate(self, steps: Steps[None]) -> AsyncGenerator[Any, None]:
+    async def _iterate(
+        self, steps: Steps[None], perform: Callable[[Step], Awaitable[Any]]
+    ) -> AsyncGenerator[Any, None]:
         """Perform the steps of a generator, and yield the item of each ``Emit`` step."""
         with closing(steps):
             result = None
@@ -198,7 +213,7 @@ class AsyncClient:
                     return
                 if isinstance(step, Emit):
                     yield step.item
-                result = await self._perform(step)
+                result = await perform(step)
 
     async def _perform(self, step: Step) -> Any:
         """Perform one step and return its result. ``Sleep`` and ``Emit`` have none."""
@@ -210,6 +225,29 @@ class AsyncClient:
             case Sleep(seconds):
                 await asyncio.sleep(seconds)
         return None
+
+    def _listen(self, steps: Steps[None]) -> AsyncGenerator[Any, None]:
+        """Like ``_iterate``, until the next ``close``, even if that precedes the first step."""
+        return self._iterate(steps, partial(self._perform_unless_closed, self._close_count))
+
+    async def _perform_unless_closed(self, close_count: int, step: Step) -> Any:
+        """Perform one step of a stream of events, in a task that ``close`` can cancel."""
+        self._require_not_closed_since(close_count)
+        if isinstance(step, Emit):
+            return None
+        task = asyncio.create_task(self._perform(step))
+        self._stream_steps.add(task)
+        try:
+            await asyncio.wait([task])
+        finally:
+            self._stream_steps.remove(task)
+            task.cancel()  # The application may have cancelled the wait.
+        self._require_not_closed_since(close_count)
+        return task.result()
+
+    def _require_not_closed_since(self, close_count: int) -> None:
+        if self._close_count != close_count:
+            raise UsageError(streams.CLIENT_CLOSED)
 
 
 class AsyncAccount:
@@ -285,11 +323,15 @@ class _Connections:
         self._slots = asyncio.Semaphore(REQUESTS_MAX)
         self._loop: asyncio.AbstractEventLoop | None = None
         """The event loop to which the session and the semaphore are bound."""
+        self._process_id: int | None = None
+        """The process that has opened the session."""
 
     async def close(self) -> None:
-        if self._session is not None:
-            await self._session.close()
-            self._session = None
+        # A forked process shares the sockets and the event loop's selector with its parent.
+        if self._session is not None and self._process_id == os.getpid():
+            session = self._session
+            self._session = None  # A stream that resumes during the wait needs a new session.
+            await session.close()
 
     async def exchange(self, request: Exchange) -> Response | NoResponse:
         """Send one request. A network error is returned instead of raised."""
@@ -322,21 +364,20 @@ class _Connections:
                 limit=0, keepalive_timeout=KEEP_ALIVE_S, ssl=self._ssl_context or True
             )
             self._session = aiohttp.ClientSession(connector=connector)
+            self._process_id = os.getpid()
         timeout_s = request.timeout_s
         # aiohttp's timeouts cover connecting and reading, but not sending to a node that does not
-        # read the request. `wait_for` covers that case. Its timeout is doubled, because connecting
-        # and reading may each take `timeout_s`.
-        response = await asyncio.wait_for(
-            self._session.request(
+        # read the request. This timeout covers that case. It is doubled, because connecting and
+        # reading may each take `timeout_s`. In Python 3.11, `wait_for` could lose a cancellation.
+        async with asyncio.timeout(2 * timeout_s):
+            response = await self._session.request(
                 request.method,
                 request.url,
                 data=request.body,
                 headers=request.headers,
                 allow_redirects=False,
                 timeout=aiohttp.ClientTimeout(connect=timeout_s, sock_read=timeout_s),
-            ),
-            timeout=2 * timeout_s,
-        )
+            )
         headers = {name.lower(): value for name, value in response.headers.items()}
         if request.is_streamed(response.status, response.content_type):
             return Response(status=response.status, headers=headers, stream=_Stream(response))

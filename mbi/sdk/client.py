@@ -8,17 +8,20 @@ and sends the result back into the generator.
 from __future__ import annotations
 
 import ssl
+import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Mapping
+from concurrent import futures
 from contextlib import closing
 from datetime import datetime
 from decimal import Decimal
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
-from mbi.errors import TransactionError
+from mbi.errors import TransactionError, UsageError
 from mbi.results import Deposit, Event, Json, Receipt, Settlement
 from mbi.sdk import queries, sending, settlements, simulation, streams
-from mbi.sdk.connections import Connections
+from mbi.sdk.connections import BlockingStream, Connections
 from mbi.sdk.keys import Signer
 from mbi.sdk.pool import TIMEOUT_S, NodePool
 from mbi.sdk.requests import Request
@@ -29,6 +32,9 @@ if TYPE_CHECKING:
     from mbi import ops
 
 T = TypeVar("T")
+
+CLOSE_POLL_S: Final = 0.1
+"""Interval at which a stream that is connecting checks whether its client was closed."""
 
 
 class Client:
@@ -65,6 +71,10 @@ class Client:
             urls, chain_id=chain_id, timeout_s=timeout, retry=retry, headers=headers
         )
         self._connections = Connections(ssl_context)
+        self._close_count = 0
+        """The number of calls of ``close``. A stream of events ends when it changes."""
+        self._reading: set[BlockingStream] = set()
+        """The responses on which streams of events are waiting."""
 
     def __repr__(self) -> str:
         return f"Client({', '.join(repr(node.base) for node in self._pool.nodes)})"
@@ -76,7 +86,14 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Close the connections that are kept between requests."""
+        """Close the unused connections, and end the streams of :meth:`deposits` and :meth:`events`.
+
+        Those streams raise :class:`mbi.UsageError`. Other calls go on, and the client can be used
+        again. Any thread or signal handler may call this method.
+        """
+        self._close_count += 1
+        for stream in self._reading.copy():
+            stream.interrupt()
         self._connections.close()
 
     @property
@@ -240,10 +257,11 @@ class Client:
                 the first block.
 
         Raises:
-            UsageError: The address is malformed, or the cursor does not belong to this chain.
+            UsageError: The address is malformed, the cursor does not belong to this chain, or
+                :meth:`close` was called after this method.
             ApiProblem: All nodes have deleted the blocks that follow the cursor (code ``pruned``).
         """
-        return self._iterate(streams.deposits(self._pool, address, after))
+        return self._listen(streams.deposits(self._pool, address, after))
 
     def events(self, *topics: str, after: str | None) -> Generator[Event, None, None]:
         """Yield the events of some topics, once and in order, and wait for more.
@@ -251,7 +269,7 @@ class Client:
         The topics are those of ``GET /v1/events``, such as ``asset:issuer/MYR``, and the default is
         all ledger events. ``after`` and the errors are the same as for :meth:`deposits`.
         """
-        return self._iterate(streams.events(self._pool, topics, after))
+        return self._listen(streams.events(self._pool, topics, after))
 
     def latest_cursor(self) -> str:
         """Return the cursor at the end of the latest block.
@@ -283,7 +301,7 @@ class Client:
         self, path: str, *, limit: int | None = None, **query: str | int | None
     ) -> Generator[Json, None, None]:
         """Yield the items of all pages of a list, or only the first ``limit`` items."""
-        return self._iterate(queries.items(self._pool, path, limit, query))
+        return self._iterate(queries.items(self._pool, path, limit, query), self._perform)
 
     def download(self, path: str, **query: str | int | None) -> bytes:
         """Return a block or a proof in its binary form, or a statement as a CSV file."""
@@ -296,7 +314,7 @@ class Client:
             ApiProblem: The node does not send snapshots to this client.
             Unreachable: The node cannot send a snapshot now, or the download was interrupted.
         """
-        return self._iterate(queries.snapshot(self._pool))
+        return self._iterate(queries.snapshot(self._pool), self._perform)
 
     # --- Carrying out steps -----------------------------------------------------------------------
 
@@ -316,7 +334,9 @@ class Client:
                 value: T = stop.value
                 return value
 
-    def _iterate(self, steps: Steps[None]) -> Generator[Any, None, None]:
+    def _iterate(
+        self, steps: Steps[None], perform: Callable[[Step], Any]
+    ) -> Generator[Any, None, None]:
         """Perform the steps of a generator, and yield the item of each ``Emit`` step."""
         with closing(steps):
             result = None
@@ -327,7 +347,7 @@ class Client:
                     return
                 if isinstance(step, Emit):
                     yield step.item
-                result = self._perform(step)
+                result = perform(step)
 
     def _perform(self, step: Step) -> Any:
         """Perform one step and return its result. ``Sleep`` and ``Emit`` have none."""
@@ -339,6 +359,54 @@ class Client:
             case Sleep(seconds):
                 time.sleep(seconds)
         return None
+
+    def _listen(self, steps: Steps[None]) -> Generator[Any, None, None]:
+        """Like ``_iterate``, until the next ``close``, even if that precedes the first step."""
+        return self._iterate(steps, partial(self._perform_unless_closed, self._close_count))
+
+    def _perform_unless_closed(self, close_count: int, step: Step) -> Any:
+        """Perform one step of a stream of events, so that ``close`` can end the wait."""
+        self._require_not_closed_since(close_count)
+        match step:
+            case Read(BlockingStream() as stream):
+                self._reading.add(stream)
+                try:
+                    self._require_not_closed_since(close_count)  # `close` may have missed it.
+                    return stream.read()
+                finally:
+                    self._reading.remove(stream)
+                    self._require_not_closed_since(close_count)
+            case Exchange() | Sleep():
+                # Nothing can interrupt a name lookup or a connection attempt. Another thread
+                # therefore waits for it, and is left behind until its timeout if the client closes.
+                outcome = _start_in_thread(partial(self._perform, step))
+                while True:
+                    done, _ = futures.wait([outcome], timeout=CLOSE_POLL_S)
+                    self._require_not_closed_since(close_count)
+                    if done:
+                        return outcome.result()
+        return None
+
+    def _require_not_closed_since(self, close_count: int) -> None:
+        if self._close_count != close_count:
+            raise UsageError(streams.CLIENT_CLOSED)
+
+
+def _start_in_thread(function: Callable[[], T]) -> futures.Future[T]:
+    """Call a function in a daemon thread. An executor's thread would delay the program's exit."""
+    outcome: futures.Future[T] = futures.Future()
+
+    def run() -> None:
+        try:
+            outcome.set_result(function())
+        except Exception as error:
+            outcome.set_exception(error)
+
+    try:
+        threading.Thread(target=run, daemon=True).start()
+    except RuntimeError:  # Early releases of Python 3.12 refuse once the main thread has ended.
+        run()
+    return outcome
 
 
 class Account:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import queue
 import ssl
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Any, Final
 
 from urllib3 import BaseHTTPResponse, HTTPConnectionPool, HTTPSConnectionPool, PoolManager
@@ -69,7 +69,9 @@ class Connections:
         )
         headers = {name.lower(): value for name, value in response.headers.items()}
         if request.is_streamed(response.status, headers.get("content-type", "")):
-            return Response(status=response.status, headers=headers, stream=_Stream(response))
+            return Response(
+                status=response.status, headers=headers, stream=BlockingStream(response)
+            )
         body = bytearray()
         # A response that was read to its end has already returned its connection for reuse.
         with closing(response):
@@ -129,17 +131,27 @@ class _TlsPool(HTTPSConnectionPool):
     ConnectionCls = _TlsConnection
 
 
-class _Stream:
+class BlockingStream:
     """The open body of a response. It implements :class:`mbi.sdk.steps.Stream`."""
 
     def __init__(self, response: BaseHTTPResponse) -> None:
         self._response = response
+        self._process_id = os.getpid()
 
     def read(self) -> bytes | None:
+        """Return the next bytes, empty bytes at the end, or None if the connection has failed."""
         try:
             return self._response.read1(PIECE_BYTES)
         except HTTPError:
             return None
 
+    def interrupt(self) -> None:
+        """End a read in another thread. ``close`` would wait for that read instead."""
+        if os.getpid() != self._process_id:
+            return  # A forked process shares the socket with its parent.
+        with suppress(OSError, RuntimeError, ValueError):  # The response may have just ended.
+            self._response.shutdown()
+
     def close(self) -> None:
+        """Close the connection."""
         self._response.close()

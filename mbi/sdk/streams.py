@@ -39,6 +39,11 @@ repeats a message that has an id."""
 RECONNECT_PAUSE_S: Final = 0.1
 """Pause after a connection has ended, so that a failing node cannot cause a busy loop."""
 
+CLIENT_CLOSED: Final = (
+    "this stream has ended because its client was closed; to go on, start a new stream after the "
+    "last cursor that you have processed"
+)
+
 GIVER_FIELDS: Final = {"transferred": "source", "delivered": "giver", "minted": None}
 """The types of event that credit the account in their field ``to``. Each maps to the field that
 names the paying account, or to None if there is no such account."""
