@@ -196,7 +196,7 @@ def init(
     with session.output.busy("creating keys, genesis and databases"):
         network = build(directory, nodes, seed)
     session.output.document(network.to_json(pids={}))
-    session.output.text(f"network {network.chain_id[:16]} with {len(nodes)} nodes in {directory}")
+    session.output.text(f"network {network.chain_id} with {len(nodes)} nodes in {directory}")
     if not containers:
         session.output.note(
             f"start it with: {command_line('localnet', 'start', '--dir', directory)}"

@@ -8,7 +8,6 @@ both commands for a new kind of record, add an entry to ``mbi.cli.common.catalog
 from __future__ import annotations
 
 import functools
-import re
 from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
 from typing import Any, Final, NamedTuple
@@ -44,11 +43,6 @@ from mbi.cli.tx.operation_options import resolve_hash
 from mbi.errors import ExitCode, OperationFailed, UsageError
 from mbi.results import Json
 from mbi.sdk.settlements import verify_terms
-
-HASH: Final = re.compile(r"[0-9a-f]{64}")
-SHORT_HASH_DIGITS: Final = 16
-"""Number of hex digits to which a hash is shortened in a table. Addresses are never shortened."""
-ELLIPSIS: Final = "…"
 
 BLOCK_COLUMNS: Final = ("height", "time_ms", "proposer", "transaction_count", "body_bytes", "hash")
 TRANSACTION_COLUMNS: Final = ("id", "height", "index", "status", "code", "sender", "memo")
@@ -335,7 +329,7 @@ def make_record_group(kind: str) -> click.Group:
             for item in matches:
                 print_record(session, item)
             return
-        record_id = _resolve_id(session, path, identifier)
+        record_id = require_asset_id(identifier) if path == "/v1/assets" else identifier
         require_current(session)
         response = session.client().get(f"{path}/{path_segment(record_id)}")
         # Some routes wrap the record, as in {"account": {...}, "balances": [...]}.
@@ -361,24 +355,6 @@ def _settlement_row(settlement: Json) -> Json:
     lists = ("agencies", "ordered_by", "ended_by")
     others = {name: value for name, value in settlement.items() if name not in lists}
     return others | describe_agencies(settlement)
-
-
-def _resolve_id(session: Session, path: str, text: str) -> str:
-    """Return the full id of the record that the user's input names.
-
-    The input is an id, or a shortened hash that was copied from a table together with its ellipsis.
-    """
-    if path == "/v1/assets":
-        return require_asset_id(text)
-    if text.endswith(ELLIPSIS):
-        prefix = text.removesuffix(ELLIPSIS)
-        ids = [item["id"] for item in session.client().items(path)]
-        matches = [str(full_id) for full_id in ids if full_id.startswith(prefix)]
-        if len(matches) > 1:
-            raise UsageError(f"{len(matches)} ids start with {prefix!r}; give the whole id")
-        if matches:
-            return matches[0]
-    return text
 
 
 def _print_list(
@@ -413,12 +389,12 @@ def _scalar_fields(items: list[Json]) -> list[str]:
 
 
 def _print_table(session: Session, items: list[Json], columns: Sequence[str]) -> None:
-    """Print a table with shortened hashes and without empty columns."""
+    """Print a table without empty columns. Ids stay whole, so that they can be pasted."""
     if not items:
         session.output.note("no results")
         return
     shown = [name for name in columns if any(item.get(name) is not None for item in items)]
-    rows = ([_shorten_hash(_display_value(item, name)) for name in shown] for item in items)
+    rows = ([_display_value(item, name) for name in shown] for item in items)
     session.output.table([field_label(name) for name in shown], rows)
 
 
@@ -437,8 +413,3 @@ def _display_value(item: Json, name: str) -> Any:
     if name.endswith("_ms"):
         return time_text(int(value))
     return value
-
-
-def _shorten_hash(value: Any) -> Any:
-    is_hash = isinstance(value, str) and HASH.fullmatch(value)
-    return value[:SHORT_HASH_DIGITS] + ELLIPSIS if is_hash else value
