@@ -607,7 +607,7 @@ def main(proof_file: str, genesis_file: str, chain_id: str, *checkpoints: str) -
             bytes.fromhex(validator["consensus_key"]),
             bytes.fromhex(validator["node_key"]),
         ]
-        for validator in json.loads(Path(genesis_file).read_text())["validators"]
+        for validator in json.loads(Path(genesis_file).read_bytes())["validators"]
     ]
     trusted_hashes = {}
     for checkpoint in checkpoints:

@@ -2,11 +2,13 @@
 
 Results go to stdout. Progress, warnings and errors go to stderr. With ``--json``, stdout carries
 exactly one JSON document (or one per line for a stream) and nothing else. Colors are used only on
-a terminal, and only if ``NO_COLOR`` is not set.
+a terminal, and only if ``NO_COLOR`` is not set. A character that the encoding of stdout lacks is
+escaped as in JSON.
 """
 
 from __future__ import annotations
 
+import codecs
 import json
 import os
 import re
@@ -60,7 +62,7 @@ class Output:
         if self.stale_reason is not None:
             value = {**value, "stale": self.stale_reason}
         if self.is_json:
-            print_line(json_text(value))
+            print_json(json_text(value))
 
     def text(self, line: str, style: str = "") -> None:
         """Print one line of the result. Does nothing in JSON mode."""
@@ -127,6 +129,8 @@ def print_line(text: str, *, err: bool = False) -> bool:
         False if this call found the pipe closed, and otherwise True. A closed pipe is replaced by
         the null device, so later calls return True again.
     """
+    if not err:  # Python itself escapes what stderr cannot encode.
+        text = _escape_unencodable(text, _stdout_encoding())
     try:
         click.echo(text, err=err, color=False if "NO_COLOR" in os.environ else None)
     except BrokenPipeError:
@@ -135,6 +139,11 @@ def print_line(text: str, *, err: bool = False) -> bool:
         os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
         return False
     return True
+
+
+def print_json(text: str) -> bool:
+    """Print encoded JSON like :func:`print_line`, but in ASCII unless stdout is UTF-8."""
+    return print_line(_json_for_stdout(text))
 
 
 def print_stream_line(text: str) -> None:
@@ -165,6 +174,26 @@ def escape_controls(text: str) -> str:
     return _CONTROL_CHARACTERS.sub(lambda match: f"\\u{ord(match[0]):04x}", text)
 
 
+def _stdout_encoding() -> str:
+    # The stream may be missing, or may be kept in memory without an encoding.
+    return codecs.lookup(getattr(sys.stdout, "encoding", None) or "utf-8").name
+
+
+def _json_for_stdout(text: str) -> str:
+    # Programs read JSON as UTF-8 (RFC 8259, section 8.1), so other encodings may carry only ASCII.
+    return text if _stdout_encoding() == "utf-8" else _escape_unencodable(text, "ascii")
+
+
+def _escape_unencodable(text: str, encoding: str) -> str:
+    """Replace each character that an encoding lacks by its JSON escape sequence."""
+
+    def escape(match: re.Match[str]) -> str:
+        is_encodable = bool(match[0].encode(encoding, errors="ignore"))
+        return match[0] if is_encodable else json.dumps(match[0]).strip('"')
+
+    return re.sub(r"[^\x00-\x7f]", escape, text)
+
+
 def _indent_later_lines(message: str) -> str:
     """Indent all lines of a message but the first.
 
@@ -193,5 +222,6 @@ def _format_value(value: Any) -> str:
     if isinstance(value, bool):
         return "yes" if value else "no"
     if isinstance(value, dict | list):
-        return json_text(value, indent=None)
-    return escape_controls(str(value))
+        return _json_for_stdout(json_text(value, indent=None))
+    # A table needs the width of the escaped text.
+    return _escape_unencodable(escape_controls(str(value)), _stdout_encoding())

@@ -31,7 +31,7 @@ from mbi.cli.common.base import (
     Session,
 )
 from mbi.cli.common.confirm import YES_OPTION, Preview, confirm
-from mbi.cli.common.output import print_line
+from mbi.cli.common.output import print_json
 from mbi.cli.operator.genesis_preview import RECORDS_SHOWN_MAX, chamber_sizes, preview_genesis
 from mbi.cli.operator.homes import read_genesis_file
 from mbi.errors import UsageError
@@ -232,7 +232,7 @@ def _confirm_and_write(
     preview.show(session.output)
     confirm("Do you agree to this genesis?", yes=yes)
     if out is None:
-        print_line(file_content.decode().rstrip())
+        print_json(file_content.decode().rstrip())
         return
     create_file(out, file_content)
     summary = _summary(content, preview)

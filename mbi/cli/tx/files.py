@@ -23,7 +23,7 @@ from ledger.text import validate_text_fields
 from ledger.transaction import OPERATIONS_MAX
 from ledger.values import Address, Wire, validate_idempotency_key
 from mbi.cli.common.base import Session
-from mbi.cli.common.output import json_text, print_line
+from mbi.cli.common.output import json_text, print_json
 from mbi.errors import OperationFailed, UsageError
 from mbi.results import Json
 from mbi.sdk.settlements import Terms
@@ -109,5 +109,5 @@ def write_file(session: Session, document: Json, out: Path | None, summary: Json
     if out is not None:
         create_file(out, encode_file(document))
         session.output.result({"file": str(out), **summary}, f"wrote {out}")
-    elif not print_line(json_text(document)):
+    elif not print_json(json_text(document)):
         raise OperationFailed("the transaction was not written, because stdout is a closed pipe")

@@ -351,6 +351,17 @@ class TestStandaloneUse:
         assert (done.returncode, json.loads(done.stdout)["code"]) == (1, "idempotency_duplicate")
         assert "repeats an earlier request" in done.stderr
 
+    def test_reads_the_genesis_as_utf_8_in_any_locale(self, tmp_path: Path) -> None:
+        document = load("proofs-claims")
+        case = next(case for case in document["proofs"] if case["case"] == "a duplicate")
+        genesis = json.dumps(document["genesis"] | {"network": "é"}, ensure_ascii=False)
+        (tmp_path / "genesis.json").write_bytes(genesis.encode())
+        (tmp_path / "a.proof").write_bytes(bytes.fromhex(case["file"]))
+        command = ["env", "LC_ALL=C", sys.executable, "-I", "-X", "utf8=0", str(self.SOURCE)]
+        command += ["a.proof", "genesis.json", document["chain_id"]]
+        done = subprocess.run(command, capture_output=True, cwd=tmp_path, check=False)
+        assert done.stderr.startswith(b"proven")
+
     def test_runs_as_a_script_outside_the_project(self, tmp_path: Path) -> None:
         chambers = ("", "government", "commercial")
         validators = [
