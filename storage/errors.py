@@ -12,7 +12,6 @@
 
 from __future__ import annotations
 
-import shlex
 from typing import TYPE_CHECKING, Final
 
 from ledger.errors import PicklableError, StateUnreadable
@@ -21,19 +20,12 @@ from ledger.values import time_text
 if TYPE_CHECKING:
     from pathlib import Path
 
-OLD_DATABASE_WARNING: Final = (
-    "Never start a node with a database if, since a node last ran with that database, its "
-    "validator may have voted on this chain from another home, even if a lost disk returns. If the "
-    "validator has ever had another home, first read section 5 of docs/operating.md"
+READ_RECOVERY_GUIDE: Final = (
+    "read section 5 of docs/operating.md before you put back or replace any file: a wrong step can "
+    "make a validator vote twice"
 )
-"""Precedes the advice to put files back. No check notices votes from another home."""
-
-MARKER_ADVICE: Final = (
-    "If signer.json was moved with the database, move it back too, before you start the node. "
-    "Never do that from a backup, or if the validator has run with another database since; a "
-    "refused start, such as this one, does not count"
-)
-"""The advice on putting a database back. Without its own marker, it starts in quarantine."""
+"""Ends a message about a lost or unusable database. It names no step, because each has conditions
+that no check can verify, such as that the validator has not voted from another home."""
 
 
 class HistoryPruned(PicklableError):
@@ -72,7 +64,8 @@ class StoreCorrupt(StorageError):
     def __init__(self, path: Path, location: str, reason: str) -> None:
         super().__init__(
             "store_corrupt",
-            f"the database in {path} is corrupt ({location}: {reason}). {replacement_advice(path)}",
+            f"the database in {path} is corrupt ({location}: {reason}). "
+            f"To recover, {READ_RECOVERY_GUIDE}",
         )
         self.location = location
 
@@ -98,17 +91,3 @@ class WriteError(StorageError):
             code = "write_failed"
             advice = "Check the disk before restarting the node"
         super().__init__(code, f"writing to {path} failed: {reason}. {advice}")
-
-
-def replacement_advice(path: Path) -> str:
-    """Return the advice on replacing a database that is lost or unusable.
-
-    The parent directory of ``path`` must be the node's home directory.
-    """
-    home = shlex.quote(str(path.parent))
-    return (
-        "To get a new database, move any remains of the old one elsewhere, keep them, and run "
-        f"`mbi node rejoin --home {home}`, or `mbi node restore` if no peer has the whole chain or "
-        "the validator set has ever changed. A validator then votes again only if the others have "
-        "a quorum without it; if they have none, first read section 5 of docs/operating.md"
-    )

@@ -14,6 +14,7 @@ import fcntl
 import os
 import re
 import secrets
+import shlex
 import sys
 from contextlib import suppress
 from tempfile import TemporaryDirectory
@@ -21,13 +22,11 @@ from threading import Thread
 from typing import TYPE_CHECKING, Final, cast
 
 from storage.errors import (
-    MARKER_ADVICE,
-    OLD_DATABASE_WARNING,
+    READ_RECOVERY_GUIDE,
     OpenError,
     StorageError,
     StoreCorrupt,
     WriteError,
-    replacement_advice,
 )
 from storage.files import path_exists
 from storage.kv import HIGHEST_KEY, LOWEST_KEY, Batch, KeyValueStore
@@ -383,11 +382,12 @@ def is_in_use(path: Path) -> bool:
 
 def missing_database_error(path: Path, reason: str) -> OpenError:
     """Return the error for a database that is absent or incomplete."""
+    home = shlex.quote(str(path.parent))
     return OpenError(
         "store_missing",
-        f"no database in {path}: {reason}. {OLD_DATABASE_WARNING}. Otherwise, if the database was "
-        f"moved, put it back. {MARKER_ADVICE}. If this node has never run, not even on another "
-        f"disk, run `mbi node init`. {replacement_advice(path)}",
+        f"no database in {path}: {reason}. If no node has ever run on this chain with these keys, "
+        f"in any home, run `mbi node init --home {home}`. Otherwise, or if in doubt, "
+        f"{READ_RECOVERY_GUIDE}",
     )
 
 

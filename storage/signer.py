@@ -49,12 +49,10 @@ from msgspec.structs import replace
 from ledger.values import Digest
 from storage.chain import ChainStore
 from storage.errors import (
-    MARKER_ADVICE,
-    OLD_DATABASE_WARNING,
+    READ_RECOVERY_GUIDE,
     OpenError,
     StoreCorrupt,
     WriteError,
-    replacement_advice,
 )
 from storage.files import path_exists, sync_path
 from storage.leveldb import LevelDBStore, missing_database_error
@@ -183,8 +181,8 @@ def create_database(
     if path_exists(marker_path) and not rejoin:
         raise OpenError(
             "marker_exists",
-            f"{marker_path} shows that this node may have voted before. {OLD_DATABASE_WARNING}. "
-            f"Otherwise, if the database was moved, put it back. {replacement_advice(path)}",
+            f"{marker_path} shows that this node may have voted before, so no database was "
+            f"created. Leave that file in place, and {READ_RECOVERY_GUIDE}",
         )
     with staged_database(path, marker_path, chain_id, owner) as store:
         initialize_store(store, chain_id, genesis, outcome, rejoin=rejoin)
@@ -285,10 +283,7 @@ def open_database(
                 "wrong_node",
                 f"the database in {path} belongs to the node {owner.hex()}, but the keys are those "
                 f"of the node {node_id.hex()}. With this database, that node could vote twice, so "
-                f"nothing was changed. {OLD_DATABASE_WARNING}. "
-                "Otherwise, put the right keys or the right database back. "
-                f"{MARKER_ADVICE}. A validator moves only with its whole home. "
-                f"{replacement_advice(path)}",
+                f"nothing was changed. To recover, {READ_RECOVERY_GUIDE}",
             )
         # The marker is ignored, because a mismatch with it would quarantine the database's owner.
         return store, SignerSession(marker_path, identity, _stored_quarantine_reason(store))
@@ -419,7 +414,7 @@ def read_identity(store: KeyValueStore, chain_id: Digest) -> DatabaseIdentity:
         if schema != SCHEMA_VERSION:
             advice = "Run the release that wrote it"
             if schema < SCHEMA_VERSION:
-                advice += f", or replace the database. {replacement_advice(store.path)}"
+                advice += f". To replace the database instead, {READ_RECOVERY_GUIDE}"
             raise OpenError(
                 "other_schema",
                 f"the database has schema version {schema}, but this software "

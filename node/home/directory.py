@@ -44,7 +44,7 @@ from node.home.files import replace_file
 from node.home.keyfiles import open_key, read_key, read_passphrase_file
 from p2p.identity import Identity
 from storage.chain import ChainStore
-from storage.errors import OLD_DATABASE_WARNING, replacement_advice
+from storage.errors import READ_RECOVERY_GUIDE
 from storage.files import path_exists
 from storage.idempotency import idempotency_entries
 from storage.kv import Batch, KeyValueStore
@@ -65,11 +65,10 @@ HALT_MARKER: Final = f"{DATA}/halted"
 replacing the database also removes it."""
 
 REJOIN_ADVICE: Final = (
-    "start the node, and wait until /readyz returns 200 before another validator rejoins: two "
-    "validators that have lost their votes at the same time can stop the network permanently. "
-    f"{OLD_DATABASE_WARNING}. Until the validator votes again, you can undo this step, but only if "
-    "the rule above allows this home's previous database: stop the node, and move that database "
-    f"back, never that of another home. Leave {MARKER} as it is"
+    "start the node, and wait until its /readyz returns 200 before you recover another validator: "
+    "two validators that have lost their votes at the same time can stop the network permanently. "
+    "Do not start this validator's old home or database without reading section 5 of "
+    "docs/operating.md: it could vote twice"
 )
 
 
@@ -178,7 +177,7 @@ class Database:
             raise HomeError(
                 f"the data directory is damaged: its records do not match block {head.height} "
                 f"(state root {self.state.root.hex()}, expected {head.state_root.hex()}). "
-                f"{replacement_advice(store.path)}"
+                f"To recover, {READ_RECOVERY_GUIDE}"
             )
         self.used_ids = self._load_used_ids()
         """The id of each recently executed transaction, to reject replays."""

@@ -8,7 +8,6 @@ because a false response can only cause a needless refusal, or a quarantine that
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Final
 
 from ledger.errors import InvalidValueError
 from ledger.json_codec import from_json
@@ -18,13 +17,7 @@ from mbi.errors import MbiError, OperationFailed, UsageError
 from mbi.results import Json
 from mbi.sdk.client import Client
 from node.home.directory import NODE_KEY, is_observer_home, read_node_key
-from storage.errors import OLD_DATABASE_WARNING
-
-ALTERNATIVES: Final = (
-    f"{OLD_DATABASE_WARNING}. Otherwise, if this home's previous database is intact, put it back: "
-    "run the release that wrote it, and add an archive as a peer if it is too far behind "
-    "(see the same section)"
-)
+from storage.errors import READ_RECOVERY_GUIDE
 
 
 class QuorumNeedsValidator(UsageError):
@@ -89,8 +82,8 @@ def check_recovery(
         )
         if not force:
             raise QuorumNeedsValidator(
-                f"{problem}; nothing was changed. {ALTERNATIVES}. If the set has grown since, name "
-                "a running node with --node URL, or use --force"
+                f"{problem}; nothing was changed. If the set has grown since, name a running node "
+                f"with --node URL, or use --force. Otherwise, {READ_RECOVERY_GUIDE}"
             )
         warnings = [problem]
     elif voting_keys is not None and own_index is not None:
@@ -99,7 +92,8 @@ def check_recovery(
             absent = ", ".join(validators[index].name for index in others if index not in voting)
             warnings.append(
                 f"the other validators do not seem to have a quorum now (not voting: {absent}), "
-                f"and this validator cannot vote until they have one. {ALTERNATIVES}"
+                "and this validator cannot vote until they have one. If they cannot regain it, "
+                f"{READ_RECOVERY_GUIDE}"
             )
     return warnings
 

@@ -13,7 +13,7 @@ from ledger.genesis import chain_id, parse_genesis
 from ledger.json_codec import to_json
 from mbi.localnet.genesis import KeySource
 from mbi.pods.trial import trial_files
-from tests.unit.mbi.commands import mbi_json
+from tests.unit.mbi.commands import mbi, mbi_error, mbi_json
 from tests.unit.mbi.fake_node import FakeNode
 
 FILES: Final = trial_files(4, KeySource("s" * 32))
@@ -45,6 +45,15 @@ def test_the_genesis_is_on_disk_before_the_database(
     mbi_json(f"node rejoin --home {home} --genesis {original}")
     # The content is synced before the file gets its name, and the directory afterwards.
     assert syncs[:2] == [(installed.stat().st_ino, False), (home.stat().st_ino, True)]
+
+
+@pytest.mark.usefixtures("node")
+def test_the_refusal_is_short_and_names_its_consequence() -> None:
+    mbi("localnet init --dir net --validators 1 --observers 0")
+    shutil.rmtree("net/nodes/gov-1/data")
+    refusal = mbi_error("node rejoin --home net/nodes/gov-1")
+    assert "would never vote again" in refusal
+    assert len(refusal.split()) <= 70
 
 
 def test_a_home_without_keys_gets_a_warning(home: Path) -> None:

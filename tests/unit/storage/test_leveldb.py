@@ -13,7 +13,7 @@ from random import Random
 
 import pytest
 
-from storage.errors import StoreCorrupt
+from storage.errors import StorageError, StoreCorrupt
 from storage.kv import LOWEST_KEY, KeyValueStore, MemoryStore
 from storage.leveldb import (
     WRITE_BUFFER_BYTES_RANGE,
@@ -96,15 +96,17 @@ def test_an_incomplete_database_is_rejected_and_not_replaced(
         compact_into_table(path)
         single_file(path, lost).unlink()
     before = sorted(tmp_path.rglob("*.ldb"))
-    with raises_storage_error(code, match=f"{reason}.*mbi node rejoin"):
+    with raises_storage_error(code, match=f"{reason}.*section 5"):
         LevelDBStore.open(path)
     assert path.exists() is (lost is not None)
     assert sorted(tmp_path.rglob("*.ldb")) == before
 
 
-def test_the_advice_to_put_a_database_back_follows_a_warning(tmp_path: Path) -> None:
-    with raises_storage_error("store_missing", "ran with that database.*another home.*put it back"):
+def test_the_advice_for_a_missing_database_is_short_and_conditional(tmp_path: Path) -> None:
+    advice = "If no node has ever run.*in any home, run `mbi node init --home .*section 5.*twice"
+    with pytest.raises(StorageError, match=advice) as raised:
         LevelDBStore.open(tmp_path / "data")
+    assert len(str(raised.value).split()) <= 70
 
 
 def test_create_rejects_a_path_that_is_occupied(tmp_path: Path) -> None:
@@ -199,7 +201,7 @@ def test_a_flipped_bit_never_yields_wrong_data(tmp_path: Path, pattern: str) -> 
             assert read_all(copy, reverse=bool(number % 2)) in snapshots, number
         except StoreCorrupt as error:
             errors.append(str(error))
-    assert all(name in message and "mbi node rejoin" in message for message in errors)
+    assert all(name in message and "section 5" in message for message in errors)
     # Some bits do not affect the result, such as those of the filter and the footer's padding.
     assert len(errors) > FLIPS * 0.9
 
