@@ -87,8 +87,8 @@ class AsyncClient:
     async def close(self) -> None:
         """Close all connections, and end the streams of :meth:`deposits` and :meth:`events`.
 
-        Those streams raise :class:`mbi.UsageError`. Let other calls finish first, because they
-        lose their connections too. The client can be used again.
+        Those streams raise :class:`mbi.UsageError`. The client can be used again. Let other calls
+        finish first: closing does not withdraw a payment, whose call may reconnect and go on.
         """
         self._close_count += 1
         for task in self._stream_steps:
@@ -239,15 +239,27 @@ class AsyncClient:
         self._stream_steps.add(task)
         try:
             await asyncio.wait([task])
+            self._require_not_closed_since(close_count)
+        except (asyncio.CancelledError, UsageError):
+            _abandon(task)
+            raise
         finally:
             self._stream_steps.remove(task)
-            task.cancel()  # The application may have cancelled the wait.
-        self._require_not_closed_since(close_count)
         return task.result()
 
     def _require_not_closed_since(self, close_count: int) -> None:
         if self._close_count != close_count:
             raise UsageError(streams.CLIENT_CLOSED)
+
+
+def _abandon(step: asyncio.Task[Any]) -> None:
+    """Cancel a step whose result is not needed, or close the stream that it has just opened."""
+    if not step.done():
+        step.cancel()
+    elif not step.cancelled() and step.exception() is None:
+        result = step.result()
+        if isinstance(result, Response) and result.stream is not None:
+            result.stream.close()
 
 
 class AsyncAccount:

@@ -6,6 +6,7 @@ import asyncio
 import multiprocessing
 import threading
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from typing import Any
 from unittest.mock import patch
 
@@ -29,11 +30,13 @@ class Server:
     def __init__(self) -> None:
         self.url = ""
         self.response = HEADERS + EVENT
+        self.readers: list[asyncio.StreamReader] = []
         self.writers: list[asyncio.StreamWriter] = []
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readuntil(b"\r\n\r\n")
         writer.write(self.response)
+        self.readers.append(reader)
         self.writers.append(writer)
 
 
@@ -146,6 +149,22 @@ async def test_a_task_can_resume_while_the_client_is_still_closing(server: Serve
         listening = asyncio.create_task(listen())
         await client.close()
         assert (await listening).type == "block"
+
+
+async def test_cancelling_a_stream_as_it_connects_leaves_no_open_response(server: Server) -> None:
+    server.response = HEADERS
+    async with mbi.AsyncClient(server.url, retry=False) as client:
+        for turns in range(10):
+            count = len(server.writers)
+            waiting = asyncio.ensure_future(anext(client.events(after=None)))
+            while len(server.writers) == count:  # noqa: ASYNC110 - this counts turns of the loop
+                await asyncio.sleep(0)
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            waiting.cancel()
+            await asyncio.wait([waiting])
+            with suppress(ConnectionResetError):
+                assert await asyncio.wait_for(server.readers[-1].read(), DEADLINE_S) == b""
 
 
 async def test_a_stream_works_if_no_thread_can_be_started(server: Server) -> None:
