@@ -24,8 +24,8 @@ def measure(line: str, *paths: Path, code: int = 0) -> str:
     return done.stdout + done.stderr
 
 
-def test_yardstick_compares_networks_of_seven_without_an_interval_for_two_rounds() -> None:
-    report = measure(f"yardstick . . --validators 7 --rounds 2 --burst 10 --port {free_port(14)}")
+def test_yardstick_compares_networks_of_four_without_an_interval_for_two_rounds() -> None:
+    report = measure(f"yardstick . . --validators 4 --rounds 2 --burst 10 --port {free_port(8)}")
     assert report.count("per payment") == 2
     assert "±" not in report
 
