@@ -115,6 +115,16 @@ async def test_the_memory_of_a_collected_generator_does_not_raise_the_limit() ->
         assert collection_count(metrics) == 2
 
 
+@needs_linux
+async def test_alternating_large_and_small_objects_cause_no_further_collections() -> None:
+    async with collecting() as metrics:
+        for allocate in 3 * (large_buffer, small_objects):
+            live = allocate()
+            await measurements()
+            del live
+        assert collection_count(metrics) == 2
+
+
 async def test_mapped_files_cause_no_collection(tmp_path: Path) -> None:
     async with collecting() as metrics:
         with (tmp_path / "table").open("w+b") as file:
