@@ -227,7 +227,7 @@ class AsyncClient:
         return None
 
     def _listen(self, steps: Steps[None]) -> AsyncGenerator[Any, None]:
-        """Like ``_iterate``, until the next ``close``, even if that precedes the first step."""
+        """Return a stream that the next ``close`` ends, even if it has not been iterated yet."""
         return self._iterate(steps, partial(self._perform_unless_closed, self._close_count))
 
     async def _perform_unless_closed(self, close_count: int, step: Step) -> Any:

@@ -361,7 +361,7 @@ class Client:
         return None
 
     def _listen(self, steps: Steps[None]) -> Generator[Any, None, None]:
-        """Like ``_iterate``, until the next ``close``, even if that precedes the first step."""
+        """Return a stream that the next ``close`` ends, even if it has not been iterated yet."""
         return self._iterate(steps, partial(self._perform_unless_closed, self._close_count))
 
     def _perform_unless_closed(self, close_count: int, step: Step) -> Any:
@@ -371,7 +371,8 @@ class Client:
             case Read(BlockingStream() as stream):
                 self._reading.add(stream)
                 try:
-                    self._require_not_closed_since(close_count)  # `close` may have missed it.
+                    # A `close` just before the stream was added has not interrupted it.
+                    self._require_not_closed_since(close_count)
                     return stream.read()
                 finally:
                     self._reading.remove(stream)
