@@ -23,6 +23,11 @@ test("a test payment can be sent from the overview and is shown as final", async
   const page = await openPage(nodeUrl);
   await page.getByText("Your network is ready").waitFor();
   await assertAccessible(page);
+  // As on a slow network, the faucet's transaction replaces the button before the payment is sent.
+  await page.route("**/dev/accounts", async (route) => {
+    await page.getByText("Latest transactions").waitFor();
+    await route.continue();
+  });
   await page.getByRole("button", { name: "Send a test payment" }).click();
   await page.getByRole("link", { name: "paid", exact: true }).click();
   await page.getByText("Final", { exact: true }).waitFor();
@@ -75,6 +80,31 @@ async function send(sender, ...operations) {
   });
   return (await fetch(`${nodeUrl}/v1/transactions/${(await response.json()).id}`)).json();
 }
+
+test("a list pauses when the pointer moves over it, but not when it appears under it", async () => {
+  const [alice, bob] = accounts;
+  const pay = (amount) =>
+    send(alice, { type: "transfer", to: bob.address, asset: alice.asset, amount });
+  await pay("101");
+  const page = await openPage(nodeUrl);
+  const list = page.locator(".transactions");
+  await list.getByRole("link", { name: "paid", exact: true }).first().click();
+  await page.getByText("Final", { exact: true }).waitFor();
+  await page.goBack();
+  await page.locator(".transactions:hover").waitFor();
+  await pay("202");
+  await waitForText(page, /paid 2\.02/);
+
+  await list.hover();
+  const hasPayment = async (response) =>
+    response.url().includes("/v1/transactions?") && (await response.text()).includes('"303"');
+  await Promise.all([page.waitForResponse(hasPayment), pay("303")]);
+  await page.waitForResponse("**/v1/status");
+  assert.doesNotMatch(await list.innerText(), /3\.03/);
+  await page.locator("h1").hover();
+  await waitForText(page, /paid 3\.03/);
+  await page.close();
+});
 
 /** Open the page of the newest transaction. Return its heading, its text, and the links in it. */
 async function readLatestTransaction(pattern = /in its block/) {
