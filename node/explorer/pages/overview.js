@@ -276,20 +276,15 @@ function RecentActivity({ transactions, blocks, network, isStalled }) {
 }
 
 /**
- * Stops updating its content while it is paused, hovered or focused, so that rows do not move while
- * the user reads or clicks them. Hovering begins when the pointer moves: browsers also send
- * `mouseenter` if the content appears under a resting pointer, as after the first test payment.
+ * Stops updating its content while it is paused or hovered, so that rows do not move while the user
+ * reads or clicks them. Hovering begins when the pointer moves: browsers also send `mouseenter` if
+ * the content appears under a resting pointer, as after the first test payment.
  */
 function Pausable({ isPaused, children }) {
   const [isInUse, setInUse] = useState(false);
   const displayed = useRef(children);
   if (!isPaused && !isInUse) displayed.current = children;
-  return html`<div
-    onMouseMove=${() => setInUse(true)}
-    onMouseLeave=${() => setInUse(false)}
-    onFocusIn=${() => setInUse(true)}
-    onFocusOut=${() => setInUse(false)}
-  >
+  return html`<div onMouseMove=${() => setInUse(true)} onMouseLeave=${() => setInUse(false)}>
     ${displayed.current}
   </div>`;
 }
