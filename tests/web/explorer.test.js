@@ -29,6 +29,7 @@ test("a test payment can be sent from the overview and is shown as final", async
     await route.continue();
   });
   await page.getByRole("button", { name: "Send a test payment" }).click();
+  await page.getByText("The payment is final.", { exact: true }).waitFor();
   await page.getByRole("link", { name: "paid", exact: true }).click();
   await page.getByText("Final", { exact: true }).waitFor();
   assert.match(await page.locator("h1").textContent(), /paid 1\.00 issuer\/MYR to bob/);

@@ -49,6 +49,8 @@ function Overview() {
   const refreshKey = useThrottled(isStalled ? Math.floor(Date.now() / 1000) : blocks[0]?.height);
   const { data: page, error } = useResource(transactionsPath, refreshKey);
   const stats = useResource("/v1/stats", Math.floor(Date.now() / STATS_INTERVAL_MS)).data;
+  // The button moves during a network's first payment, so its state is kept here.
+  const payment = useTestPayment();
   if (!network || !status || !page) return html`<${LoadingOrError} error=${error} />`;
 
   const transactions = page.items;
@@ -58,7 +60,7 @@ function Overview() {
   const { title, lead } = headline({ network, status, isNewNetwork, height });
   const offersTestPayment = status.dev && !isNewNetwork && !isStalled;
   const firstSteps = html`<div class="lists">
-    <${GettingStarted} isDevelopment=${status.dev} />
+    <${GettingStarted} isDevelopment=${status.dev} payment=${payment} />
     <${Validators} network=${network} blocks=${blocks} />
   </div>`;
   const activity = html`<${RecentActivity}
@@ -72,7 +74,7 @@ function Overview() {
       <div>
         <h1>${title}</h1>
         <p class="lead">${lead}</p>
-        ${offersTestPayment && html`<p class="actions"><${TestPayment} /></p>`}
+        ${offersTestPayment && html`<p class="actions"><${TestPayment} ...${payment} /></p>`}
       </div>
       ${!isNewNetwork && stats && html`<${Statistics} stats=${stats} />`}
     </section>
@@ -293,8 +295,8 @@ function Pausable({ isPaused, children }) {
 
 const SENDING = "Sending…";
 
-/** A button that sends a payment on a development network, so that there is activity to watch. */
-function TestPayment({ isPrimary = false }) {
+/** Return `pay`, which sends a test payment, and a `message` with its progress or outcome. */
+function useTestPayment() {
   const [message, setMessage] = useState(null);
   async function pay() {
     setMessage(SENDING);
@@ -306,6 +308,11 @@ function TestPayment({ isPrimary = false }) {
       setMessage(error.message);
     }
   }
+  return { pay, message };
+}
+
+/** A button that sends a payment on a development network, so that there is activity to watch. */
+function TestPayment({ pay, message, isPrimary = false }) {
   return html`
     <button
       class="button ${isPrimary ? "primary" : ""}"
@@ -319,13 +326,13 @@ function TestPayment({ isPrimary = false }) {
 }
 
 /** Instructions for a network that has no transactions yet. */
-function GettingStarted({ isDevelopment }) {
+function GettingStarted({ isDevelopment, payment }) {
   const browserInstructions = html`
     <p>
       This button creates a test account in your browser, funds it, and pays bob. The payment
       appears on this page as soon as it is final.
     </p>
-    <p><${TestPayment} isPrimary /></p>
+    <p><${TestPayment} ...${payment} isPrimary /></p>
     <p class="muted">Or run this in a terminal:</p>`;
   return html`<${Section} title="Make the first payment">
     <div class="getting-started">
