@@ -9,6 +9,7 @@ from typing import Final
 
 import pytest
 
+from ledger.records import Organisation
 from ledger.values import DAY_MS
 from mbi.localnet.builder import reset_network
 from tests.cluster.api import Response
@@ -40,6 +41,10 @@ def test_clock_moves_on_all_nodes_until_the_network_is_reset(tmp_path: Path) -> 
         moved = mbi_json(f"localnet advance 366d --node {first.entry.http}")
         assert moved["time_ms"] >= before["now_ms"] + YEAR_MS
         assert first.api.status()["state_root"] == before["state_root"]
+        key = Organisation.key("issuer").hex()
+        mbi(f"audit proof --key {key} --out proof --node {first.entry.http}")
+        proven = mbi_json("audit check proof --genesis net/genesis.json")
+        assert proven["time_ms"] >= before["now_ms"] + YEAR_MS
         observer.start()
         for node in cluster.nodes:
             node.wait_ready()

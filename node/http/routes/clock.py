@@ -25,7 +25,7 @@ CLOCK_MS_MAX: Final = 7_289_654_399_999
 """The latest time that a client may set: the end of the year 2200. The limit catches a mistyped
 time, which would be permanent because the clock cannot move back."""
 BLOCK_WAIT_S: Final = 8.0
-"""Longest wait for a block with the new time. It stays below the usual client timeout of 10 s."""
+"""Longest wait for blocks with the new time. It stays below the usual client timeout of 10 s."""
 
 
 class ClockRequest(Struct):
@@ -51,9 +51,10 @@ async def move_clock(node: Node, request: web.Request, body: ClockRequest) -> Cl
     """Move the clock of a local development network forward.
 
     All nodes of the network move together. The response is sent once a block with the new time is
-    final. The clock never moves back, so an earlier time changes nothing. A time before the year
-    2000 is rejected, because it is probably in seconds. The route exists only on nodes that have
-    the setting `dev.clock_file`.
+    final. It also waits, for 8 seconds in all, for the later block that gives proofs the new time.
+    The clock never moves back, so an earlier time changes nothing. A time before the year 2000 is
+    rejected, because it is probably in seconds. The route exists only on nodes that have the
+    setting `dev.clock_file`.
     """
     if not clock.is_movable():
         raise NotFound(
@@ -72,7 +73,7 @@ async def move_clock(node: Node, request: web.Request, body: ClockRequest) -> Cl
     clock.advance_to(body.now_ms)
     with suppress(TimeoutError):
         async with asyncio.timeout(BLOCK_WAIT_S):
-            while node.chain.head().header.time_ms < body.now_ms:
+            while not _proofs_have_reached(node, body.now_ms):
                 await _wait_for_empty_block(node, request)
     head = node.chain.head()
     if head.header.time_ms < body.now_ms:
@@ -82,6 +83,16 @@ async def move_clock(node: Node, request: web.Request, body: ClockRequest) -> Cl
             retry_after_s=1,
         )
     return ClockState(now_ms=clock.now_ms(), height=head.height, time_ms=head.header.time_ms)
+
+
+def _proofs_have_reached(node: Node, time_ms: TimeMs) -> bool:
+    """Return whether a new state proof has this time or a later one.
+
+    A proof is about a block that a later, certified header covers (protocol section 10.3).
+    """
+    head = node.chain.head()
+    covered = node.chain.require_executed(head.header.executed_height)
+    return covered.header.time_ms >= time_ms and node.chain.certificate(head.height) is not None
 
 
 async def _wait_for_empty_block(node: Node, request: web.Request) -> None:
