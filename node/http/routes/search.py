@@ -1,7 +1,7 @@
 """The route behind the explorer's search field.
 
-There is no search index. Accounts, transactions and assets are found by a prefix of their id, which
-is a range scan in the database. Only small collections are scanned by name.
+There is no search index. Accounts, transactions, settlements and assets are found by a prefix of
+their id, which is a range scan in the database. Only small collections are scanned by name.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from itertools import chain, islice
 from typing import Final
 from urllib.parse import quote
 
+from ledger.instruments.settlements import Settlement
 from ledger.records import Account, Asset, Organisation
 from ledger.values import (
     ADDRESS_BYTES,
@@ -31,8 +32,10 @@ from storage.schema import TRANSACTION_PREFIX
 RESULTS_MAX: Final = 8
 """Each scan reads one further match, which shows whether the results are incomplete."""
 SCAN_ASSETS_MAX: Final = 1000
-"""Finding MYR in ``bank/MYR`` needs a scan of the asset ids. The scan stops after this many."""
+"""Finding MYR in ``bank/MYR`` or in a name needs a scan of the assets. It stops after this many."""
 
+_HASH_PREFIX: Final = re.compile("[0-9a-f]{6,64}")
+"""The start of a transaction's or settlement's id. Fewer digits would match by chance."""
 _ADDRESS_DATA_CHARACTERS: Final = 32
 """An address is "mbi1", then 32 characters that encode five bits each, and then a checksum."""
 
@@ -41,9 +44,11 @@ class SearchResult(ResponseModel):
     """An object that matches a search."""
 
     kind: str
-    """`Account`, `Asset`, `Block`, `Organisation`, `Title` or `Transaction`."""
+    """`Account`, `Asset`, `Block`, `Court order`, `Organisation`, `Settlement`, `Title` or
+    `Transaction`."""
     name: str
-    """The name or id to display."""
+    """The name or id to display. An asset always has its id, because an issuer can choose any
+    name."""
     page: str
     """The path of the object's page in this node's explorer."""
 
@@ -52,7 +57,7 @@ class SearchResults(ResponseModel):
     """The first matches of a search."""
 
     items: list[SearchResult]
-    """At most 8 results."""
+    """At most 8 results. The assets that match only by their name come last."""
     has_more: bool
     """Whether there may be further matches. A query for a whole id always finds its object."""
     first_height: int
@@ -62,7 +67,7 @@ class SearchResults(ResponseModel):
 
 @get("/v1/search")
 async def search(node: Node, q: str) -> SearchResults:
-    """Search for blocks, transactions, accounts, organisations, assets and titles.
+    """Search for blocks, transactions, accounts, organisations, assets, titles and settlements.
 
     Args:
         q: A block height or hash, or the start of a name, an address or an id.
@@ -71,19 +76,25 @@ async def search(node: Node, q: str) -> SearchResults:
     # Other tools print hashes in capitals or with a prefix.
     hex_query = query.lower().removeprefix("0x")
     first_titles = await _collect(islice(_keys(node, Asset.prefix), SCAN_ASSETS_MAX))
+    # The assets are scanned apart, because the titles of one large register would hide them all.
+    first_assets = await _collect(islice(keys_without_titles(node, PageRequest()), SCAN_ASSETS_MAX))
     matches = chain(
         _pending_transactions(node, hex_query),
         _blocks(node, query, _parse_hash(hex_query)),
         await _organisations(node, query),
         _named_accounts(node, query),
-        await _assets(node, query, first_titles),
+        await _assets_by_id(node, query, first_assets + first_titles),
         _accounts_by_address(node, query.lower()),
         _final_transactions(node, hex_query),
+        _settlements(node, hex_query),
+        await _assets_by_name(node, query, first_assets),
     )
     unique = {(match.name, match.page): match for match in matches}
-    has_more = len(unique) > RESULTS_MAX or len(first_titles) == SCAN_ASSETS_MAX
+    # A title's reference can imitate an id, so the object that has the whole id comes first.
+    results = sorted(unique.values(), key=lambda match: match.name != hex_query)
+    has_more = len(results) > RESULTS_MAX or len(first_titles) == SCAN_ASSETS_MAX
     return SearchResults(
-        items=list(unique.values())[:RESULTS_MAX],
+        items=results[:RESULTS_MAX],
         has_more=has_more,
         first_height=node.chain.first_height,
     )
@@ -125,13 +136,26 @@ def _pending_transactions(node: Node, query: str) -> Iterator[SearchResult]:
 
 
 def _final_transactions(node: Node, query: str) -> Iterator[SearchResult]:
-    if not re.fullmatch("[0-9a-f]{6,64}", query):
+    if not _HASH_PREFIX.fullmatch(query):
         return
     lowest = TRANSACTION_PREFIX + bytes.fromhex(query.ljust(2 * DIGEST_BYTES, "0"))
     highest = TRANSACTION_PREFIX + bytes.fromhex(query.ljust(2 * DIGEST_BYTES, "f"))
     # The end of the range is exclusive, so it is extended by one byte.
     for key, _ in node.home.store.iterate(lowest, highest + b"\0", limit=RESULTS_MAX + 1):
         yield _transaction_result(key.removeprefix(TRANSACTION_PREFIX).hex())
+
+
+def _settlements(node: Node, query: str) -> Iterator[SearchResult]:
+    if not _HASH_PREFIX.fullmatch(query):
+        return
+    lowest = bytes.fromhex(query.ljust(2 * DIGEST_BYTES, "0"))
+    # keys() starts strictly after its cursor. Without its last byte, `lowest` sorts before itself.
+    for key in islice(node.state.keys(Settlement.prefix, lowest[:-1]), RESULTS_MAX + 1):
+        id_text = key.removeprefix(Settlement.prefix).hex()
+        record = node.state.record(key) if id_text.startswith(query) else None
+        if isinstance(record, Settlement):
+            kind = "Court order" if record.is_order else "Settlement"
+            yield SearchResult(kind=kind, name=id_text, page=f"/settlement/{id_text}")
 
 
 def _blocks(node: Node, query: str, block_hash: Digest | None) -> Iterator[SearchResult]:
@@ -166,22 +190,35 @@ def _named_accounts(node: Node, query: str) -> Iterator[SearchResult]:
             yield SearchResult(kind="Account", name=name, page=f"/account/{address}")
 
 
-async def _assets(node: Node, query: str, first_titles: list[bytes]) -> list[SearchResult]:
+def _asset_result(asset_id: str) -> SearchResult:
+    kind = "Title" if TITLE_SEPARATOR in asset_id else "Asset"
+    return SearchResult(kind=kind, name=asset_id, page=f"/asset/{quote(asset_id, safe='/:')}")
+
+
+async def _assets_by_id(node: Node, query: str, scanned: list[bytes]) -> list[SearchResult]:
     # A title's id has the form REGISTER:REFERENCE. The reference is stored in upper case with
     # single spaces, so normalize the query in the same way.
     register, separator, reference = " ".join(query.split()).partition(TITLE_SEPARATOR)
     query = register + separator + reference.upper()
     exact_match = [Asset.key(query)] if node.state.asset(query) else []
     prefix_matches = islice(_keys(node, Asset.key(query)), RESULTS_MAX + 1)
-    # The assets are scanned apart, because the titles of one large register would hide them all.
-    first_assets = islice(keys_without_titles(node, PageRequest()), SCAN_ASSETS_MAX)
     results = []
-    for key in chain(exact_match, prefix_matches, first_assets, first_titles):
+    for key in chain(exact_match, prefix_matches, scanned):
         asset_id = key.removeprefix(Asset.prefix).decode()
         if _starts_a_word(query, asset_id):
-            kind = "Title" if ":" in asset_id else "Asset"
-            page = f"/asset/{quote(asset_id, safe='/:')}"
-            results.append(SearchResult(kind=kind, name=asset_id, page=page))
+            results.append(_asset_result(asset_id))
+        await asyncio.sleep(0)  # Let other tasks run.
+    return results
+
+
+async def _assets_by_name(node: Node, query: str, scanned: list[bytes]) -> list[SearchResult]:
+    results = []
+    for key in scanned:
+        record = node.state.record(key)
+        if isinstance(record, Asset) and _starts_a_word(query, record.name):
+            results.append(_asset_result(record.id))
+        if len(results) > RESULTS_MAX:
+            break
         await asyncio.sleep(0)  # Let other tasks run.
     return results
 

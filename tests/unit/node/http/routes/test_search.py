@@ -4,12 +4,17 @@ from __future__ import annotations
 
 import asyncio
 
+from msgspec.structs import replace
+
 from ledger.block import block_hash
-from ledger.records import Asset, Organisation
-from node.http.routes.search import search
+from ledger.instruments.settlements import settlement_id
+from ledger.records import Asset, AssetClass, Organisation
+from ledger.values import format_address
+from node.http.routes.search import RESULTS_MAX, search
 from tests.support.chain import Chain
-from tests.support.genesis import make_economy, make_network
+from tests.support.genesis import MYR, address, make_economy, make_network
 from tests.support.node import make_observer
+from tests.support.operations import create, hold, leg, propose_settlement, title
 
 
 async def test_hash_of_a_proposal_that_lost_does_not_find_the_winning_block() -> None:
@@ -36,6 +41,46 @@ async def test_ids_are_found_in_capitals_and_with_a_prefix() -> None:
         for query in (digest.hex().upper(), f"0x{digest.hex()}", f"0x{digest.hex()}".upper()):
             assert (await search(node, query)).items == [result]
     assert (await search(node, "0x1")).items == []
+
+
+async def test_settlements_and_orders_are_found_by_the_start_of_their_ids() -> None:
+    chain = Chain(make_economy())
+    exchange = chain.propose(
+        "alice", propose_settlement(chain.until(), leg("bob", "alice", MYR, 1))
+    )
+    order = hold("bob", 1, chain.until())
+    chain.expect_ok("police", order)
+    node = make_observer(chain)
+    for kind, id_ in (
+        ("Settlement", exchange),
+        ("Court order", settlement_id(address("police"), order)),
+    ):
+        for query in (id_.hex(), id_.hex()[:7], f"0x{id_.hex().upper()}"):
+            (result,) = (await search(node, query)).items
+            assert (result.kind, result.page) == (kind, f"/settlement/{id_.hex()}")
+
+
+async def test_assets_are_found_by_name_with_their_ids_and_after_all_other_matches() -> None:
+    chain = Chain(make_economy())
+    alice = format_address(address("alice"))
+    ids = [f"bank/FAKE{number}" for number in range(RESULTS_MAX)]
+    chain.expect_ok("bank", *(replace(create(id_), name=f"Gold {alice}") for id_ in ids))
+    node = make_observer(chain)
+    assert [item.name for item in (await search(node, "gold")).items] == ids
+
+    results = await search(node, alice[:20])
+    assert [item.name for item in results.items] == [alice, *ids[:-1]]
+    assert results.has_more
+
+
+async def test_titles_that_imitate_an_id_do_not_hide_its_object() -> None:
+    chain = Chain(make_economy())
+    id_ = chain.propose("alice", propose_settlement(chain.until(), leg("bob", "alice", MYR, 1)))
+    for number in range(RESULTS_MAX):
+        register = f"land/FAKE{number}"
+        imitation = title(id_.hex().upper(), register, alice=1)
+        chain.expect_ok("land", create(register, AssetClass.LAND, issuer="land"), imitation)
+    assert (await search(make_observer(chain), id_.hex())).items[0].kind == "Settlement"
 
 
 async def test_other_tasks_run_after_each_scanned_organisation_and_asset() -> None:
