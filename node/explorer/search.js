@@ -4,8 +4,6 @@ import { request } from "./api.js";
 import { useLive } from "./live.js";
 
 const ARROW_STEPS = { ArrowDown: 1, ArrowUp: -1 };
-/** The results stay open this long after the field loses focus, so that a click can reach them. */
-const CLOSE_DELAY_MS = 200;
 
 /** Return the `items` that match a query, and a `note` if they are not the whole answer. */
 async function fetchResults(query, status) {
@@ -63,7 +61,7 @@ export function Search({ navigate }) {
 
   function onBlur() {
     latestRequest.current += 1; // A late response must not open a page after the user has left.
-    setTimeout(() => setResponse(null), CLOSE_DELAY_MS);
+    setResponse(null);
   }
 
   function close() {
@@ -77,12 +75,14 @@ export function Search({ navigate }) {
     navigate(`.${result.page}`);
   }
 
+  // Otherwise a press on a result would blur the field, and close the results before the click.
+  const keepFocus = (event) => event.preventDefault();
   const renderResult = (result, index) => html`
     <li
       id="search-result-${index}"
       role="option"
       aria-selected=${String(index === selected)}
-      onPointerDown=${() => open(result)}
+      onClick=${() => open(result)}
     >
       <span class="asset">${result.name}</span><span class="muted">${result.kind}</span>
     </li>`;
@@ -106,7 +106,7 @@ export function Search({ navigate }) {
       onBlur=${onBlur}
     />
     <kbd aria-hidden="true">/</kbd>
-    <div class="search-results" hidden=${!response}>
+    <div class="search-results" hidden=${!response} onMouseDown=${keepFocus}>
       <ul id="search-results" role="listbox" aria-label="Results" hidden=${!hasResults}>
         ${results?.map(renderResult)}
       </ul>
