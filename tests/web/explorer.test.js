@@ -192,6 +192,13 @@ test("a large chamber is shown as a table with the offline validators first", as
   await page.close();
 });
 
+/** Return the line style of each arrow on a settlement's page. */
+async function arrowStyles(page) {
+  const arrows = page.locator(".legs .arrow");
+  await arrows.first().waitFor();
+  return arrows.evaluateAll((all) => all.map((arrow) => getComputedStyle(arrow).borderTopStyle));
+}
+
 test("assets returned by a cancelled settlement are shown as returned, not as delivered", async () => {
   const [alice, bob] = accounts;
   const legs = [
@@ -214,7 +221,12 @@ test("assets returned by a cancelled settlement are shown as returned, not as de
   });
   const account = await openPage(`${nodeUrl}/account/${alice.address}`);
   await account.getByText("Locked", { exact: true }).waitFor();
+  const settlement = await openPage(`${nodeUrl}/settlement/${events[0].settlement}`);
+  assert.deepEqual(await arrowStyles(settlement), ["dashed", "dotted"]);
   const { id } = await send(alice, { type: "cancel_settlement", settlement: events[0].settlement });
+  await waitForText(settlement, /Cancelled transfers/);
+  assert.deepEqual(await arrowStyles(settlement), ["dotted", "dotted"]);
+  await settlement.close();
   await account.getByText("Locked", { exact: true }).waitFor({ state: "detached" });
   const button = account.getByRole("link", { name: "Download CSV" });
   const [file] = await Promise.all([account.waitForEvent("download"), button.click()]);
@@ -251,6 +263,7 @@ test("a title in an open settlement is not shown as free, and the settlement lis
   await send(bob, { type: "affirm_settlement", settlement, secret: null });
   const text = await waitForText(page, /Completed transfers/);
   assert.match(text, /bob 7\.00 issuer\/MYR alice/);
+  assert.deepEqual(await arrowStyles(page), ["solid", "solid"]);
   // The history comes from a request of its own, so it can appear later than the transfers.
   await waitForText(page, /bob bought the title gov-2\/LAND:GRN-1024 from alice for 7\.00 issuer\/MYR/);
   await page.close();

@@ -53,10 +53,11 @@ export default function SettlementPage({ id }) {
   const transfers = html`
     <${Section}
       title=${TRANSFER_TITLES[settlement.outcome] ?? "Planned transfers"}
-      note=${isOpen ? "solid line: the assets are locked" : undefined}
+      note=${isOpen ? "dashed line: locked, dotted line: not yet agreed" : undefined}
     >
       <${Legs}
         legs=${settlement.legs}
+        outcome=${settlement.outcome}
         waiting=${settlement.waiting}
         parties=${parties}
         decimals=${decimals}
@@ -128,11 +129,12 @@ function describeOrder(order) {
 }
 
 /**
- * One arrow per leg. It is dotted if the giver has not agreed yet (is listed in `waiting`).
+ * One arrow per leg. Its style shows the settlement's `outcome`, and whether the giver has not agreed
+ * yet (is listed in `waiting`).
  */
-function Legs({ legs, waiting = [], parties, decimals, titleShares }) {
+function Legs({ legs, outcome, waiting = [], parties, decimals, titleShares }) {
   const renderLeg = (leg) => html`
-    <li class=${waiting.includes(leg.giver) ? "waiting" : ""}>
+    <li class=${waiting.includes(leg.giver) ? "waiting" : outcome}>
       <${Account} address=${leg.giver} parties=${parties} />
       <span class="leg-amount">
         <${Amount} ...${leg} decimals=${decimals} titleShares=${titleShares} />
