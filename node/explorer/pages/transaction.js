@@ -77,7 +77,6 @@ export default function TransactionPage({ id }) {
   const timeline = html`<${Timeline}
     transaction=${transaction}
     block=${block}
-    network=${network}
     nodeName=${nodeStatus.name}
   />`;
   const contents = html`
@@ -169,18 +168,21 @@ function explainStatus(transaction, problem, network) {
   }
 }
 
-/** The four stages of a transaction, with the time that passed between them. */
-function Timeline({ transaction, block, network, nodeName }) {
+/**
+ * The stages of a transaction, with the time that passed between them. Only the time of the proposal
+ * is on the chain. The others are when this node saw a stage, and it forgets them after a while.
+ */
+function Timeline({ transaction, block, nodeName }) {
   const { times, height } = transaction;
   const isFinal = height !== null;
   const hasFailed = transaction.status === "failed";
   // A pending transaction has completed the first stage and is waiting for the second.
   const stages = [
-    {
+    times.received_ms && {
       name: "Received",
       timeMs: times.received_ms,
       state: "done",
-      detail: `by ${times.received_ms ? nodeName : "another node"}`,
+      detail: `by ${nodeName}`,
     },
     {
       name: "Proposed",
@@ -192,7 +194,7 @@ function Timeline({ transaction, block, network, nodeName }) {
       name: "Finalized",
       timeMs: times.finalized_ms,
       state: isFinal ? "done" : "upcoming",
-      detail: block && html`<${Certification} block=${block} network=${network} />`,
+      detail: block && html`<${Certification} block=${block} />`,
     },
     {
       name: "Executed",
@@ -201,32 +203,36 @@ function Timeline({ transaction, block, network, nodeName }) {
       detail: html`in <${BlockLink} height=${height} />`,
       ...(hasFailed && { name: "Failed", state: "failed" }),
     },
-  ];
+  ].filter(Boolean);
 
   function renderStage({ name, timeMs, state, detail }, index) {
-    const isFirst = index === 0;
+    const previousTimeMs = stages[index - 1]?.timeMs;
     const nextTimeMs = stages[index + 1]?.timeMs;
     const duration = timeMs && nextTimeMs && formatDuration(nextTimeMs - timeMs);
-    const date = isFirst && timeMs ? `${formatDate(timeMs)}, ` : "";
+    const isSameDay = previousTimeMs && formatDate(previousTimeMs) === formatDate(timeMs);
+    const date = isSameDay ? "" : `${formatDate(timeMs)}, `;
     return html`<li class=${state}>
       <h3>${name}</h3>
       ${duration && html`<span class="duration">${duration}</span>`}
-      <p>${isFinal || isFirst ? detail : "not yet"}</p>
+      <p>${isFinal || state === "done" ? detail : "not yet"}</p>
       <p class="muted small">${timeMs && date + formatPreciseTime(timeMs)}</p>
     </li>`;
   }
 
+  // A node that was catching up saw these stages long after the network did.
+  const ownTimesNote = `The last two times are when ${nodeName} reached these stages.`;
   return html`<section class="section">
     <h2 class="visually-hidden">Progress</h2>
     <ol class="timeline">${stages.map(renderStage)}</ol>
+    ${times.finalized_ms && html`<p class="muted small">${ownTimesNote}</p>`}
   </section>`;
 }
 
 /** The signers of a block. A block without a certificate became final when a descendant did. */
-function Certification({ block, network }) {
+function Certification({ block }) {
   const { signers } = block;
   if (signers.length === 0) return "together with a later block";
-  const validators = block.certificate?.validators ?? network.validators;
+  const { validators } = block.certificate;
   return html`
     <${SignerSeats} validators=${validators} signers=${signers} />${" "}
     ${signers.length} of ${validators.length} signed; a quorum suffices`;
@@ -434,6 +440,7 @@ function Details({ transaction, block }) {
       "Idempotency key",
       html`<${Id} value=${idempotencyKey} label="idempotency key" showAll />`,
     ],
+    transaction.time_ms && ["Block time", formatDateTime(transaction.time_ms)],
     block && [
       "Position",
       `${formatNumber(index + 1)} of ${formatNumber(block.transaction_count)} in its block`,
