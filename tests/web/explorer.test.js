@@ -441,6 +441,21 @@ for (const origin of [nodeUrl, remoteUrl]) {
   });
 }
 
+test("a block can be verified again after a failed request", async () => {
+  const errorsBefore = pageErrors.length;
+  const page = await openPage(`${nodeUrl}/block/1`);
+  const verify = page.getByRole("button", { name: "Verify in this browser" });
+  await verify.waitFor();
+  await page.route("**", (route) => route.abort());
+  await verify.click();
+  await page.getByText("Nothing was checked. The node is not responding.").waitFor();
+  await page.unrouteAll({ behavior: "wait" });
+  await verify.click();
+  await page.getByText("are valid and form a quorum.").waitFor();
+  await page.close();
+  for (const error of pageErrors.splice(errorsBefore)) assert.match(error, /ERR_FAILED/);
+});
+
 test("a page recovers when its requests are rate limited", async () => {
   const errorsBefore = pageErrors.length;
   const page = await openPage(`${nodeUrl}/healthz`);

@@ -1,8 +1,9 @@
 // The page of one block: its signatures, which the browser can verify, and its transactions.
 import { html, useState } from "../vendor/preact-htm.js";
-import { request, usePagedList, useResource } from "../api.js";
+import { ApiError, request, usePagedList, useResource } from "../api.js";
+import { verifyBlock } from "../client/verify.js";
 import { BlockLink, Facts, Id, ListEnd, LoadingOrError, Section } from "../components.js";
-import { capitalize, formatCount, formatDate, formatNumber, formatTime } from "../format.js";
+import { asSentence, capitalize, formatCount, formatDate, formatNumber, formatTime } from "../format.js";
 import { TransactionList } from "../lists.js";
 import { useLive } from "../live.js";
 import { CHAMBERS, Seat, chamberMembers } from "../validators.js";
@@ -118,32 +119,35 @@ function ChamberSigners({ chamber, validators, proposer }) {
  * list of validators. To verify that list against the genesis, the user needs a proof file.
  */
 function Verification({ block }) {
-  const [isStarted, setStarted] = useState(false);
+  const [isRunning, setRunning] = useState(false);
   const [result, setResult] = useState(null);
 
   async function verify() {
-    setStarted(true);
+    setRunning(true);
+    setResult(null);
     try {
-      const { verifyBlock } = await import("../client/verify.js");
       const status = await request("/v1/status");
       const fetchBlock = (height) => request(`/v1/blocks/${height}`);
       const { government, commercial } = await verifyBlock(block, status.chain_id, fetchBlock);
       const signatures = `${government} government and ${commercial} commercial signatures`;
       setResult({ tone: "good", text: `Verified: ${signatures} are valid and form a quorum.` });
     } catch (error) {
-      setResult({ tone: "bad", text: error.message });
+      // A failed request says nothing about the block.
+      const noVerdict = { tone: "", text: `Nothing was checked. ${asSentence(error.message)}` };
+      setResult(error instanceof ApiError ? noVerdict : { tone: "bad", text: error.message });
     }
+    setRunning(false);
   }
 
   const button = html`
-    <button class="button primary" type="button" disabled=${isStarted} onClick=${verify}>
+    <button class="button primary" type="button" disabled=${isRunning} onClick=${verify}>
       Verify in this browser
     </button>`;
-  const hint = isStarted
+  const hint = isRunning
     ? "Checking the signatures…"
     : "Checks every signature and the quorum on your own device.";
   return html`<div class="verify">
-    ${!result && button}
+    ${result?.tone !== "good" && button}
     <p class=${result ? `state ${result.tone}` : "muted"} role="status">${result?.text ?? hint}</p>
   </div>`;
 }

@@ -301,7 +301,10 @@ function useTestPayment() {
   async function pay() {
     setMessage(SENDING);
     try {
-      const { sendTestPayment } = await import("../test-payment.js");
+      const { sendTestPayment } = await import("../test-payment.js").catch(() => {
+        // A browser does not repeat a failed import.
+        throw new Error("Nothing was sent, because a download failed. Reload this page.");
+      });
       const { status } = await sendTestPayment();
       setMessage(status === "finalized" ? "The payment is final." : `Payment status: ${status}.`);
     } catch (error) {
