@@ -1,5 +1,7 @@
 // Requests to the node's HTTP API, and Preact hooks that load data for a page.
 import { useLayoutEffect, useRef, useState } from "./vendor/preact-htm.js";
+import { useSteady } from "./steady.js";
+import { useVisitState } from "./visit.js";
 
 /**
  * The path under which the node is served, with a final slash. It is "/" unless a proxy adds a
@@ -79,6 +81,8 @@ export async function requestAll(path) {
 
 /** Holds one entry for each resource of the current page that is waiting for a retry. */
 export const failedLoads = new Set();
+/** Holds one entry for each resource of the current page that has not had its first answer. */
+export const firstLoads = new Set();
 
 /**
  * Load a resource, and reload it whenever `refreshKey` changes or a temporary error has occurred.
@@ -116,6 +120,7 @@ function createLoader(path, load, onResult) {
   let isReloadDue = false;
   let isStopped = false;
   let retryTimer = null;
+  firstLoads.add(reload);
 
   async function reload() {
     isReloadDue = isLoading;
@@ -138,6 +143,7 @@ function createLoader(path, load, onResult) {
     } else if (error) {
       data = undefined;
     }
+    if (!error?.isTemporary) firstLoads.delete(reload);
     onResult({ path, data, error });
     if (isReloadDue) reload();
   }
@@ -146,6 +152,7 @@ function createLoader(path, load, onResult) {
     isStopped = true;
     clearTimeout(retryTimer);
     failedLoads.delete(reload);
+    firstLoads.delete(reload);
   }
   return { reload, stop };
 }
@@ -153,35 +160,43 @@ function createLoader(path, load, onResult) {
 /**
  * Load a paginated list. `ListEnd` in components.js renders the controls for the result.
  *
- * The first page is reloaded whenever `refreshKey` changes. That stops once the user has loaded a
- * second page, because new items would shift the first page and leave a gap before the second.
- * @param {string} path A path that already has a query string.
+ * The first page is reloaded whenever `refreshKey` changes. The list is *frozen* while it is paused,
+ * and once the user has loaded a second page, because new items would shift the first page and leave
+ * a gap before the second. Back restores a frozen list.
+ * @param {string|null} path A path that already has a query string, or null to load nothing.
  * @param {*} [refreshKey]
  * @returns {{items?: object[], error?: ApiError, loadMore: ?Function, refresh: ?Function}} `items`
  *   is undefined until the first page arrives. `loadMore` appends the next page, and is null at
  *   the end of the list. `refresh` returns to the first page, and is null while the list is current.
- *   `firstPage` is the whole first response, for the fields that describe the list.
+ *   `firstPage` is the whole first response, for the fields that describe the list. `togglePause`
+ *   changes `isPaused`.
  */
 export function usePagedList(path, refreshKey) {
-  // Once there is a second page, `loaded` holds all pages, their path and their refresh key.
-  const [loaded, setLoaded] = useState({});
-  if (loaded.path && loaded.path !== path) setLoaded({});
-  const isExtended = loaded.path === path;
+  const [frozen, setFrozen] = useVisitState(path, null);
+  const { data: latestPage, error } = useResource(path, refreshKey);
+  const steady = useSteady(
+    { pages: [latestPage], refreshKey, isPaused: false },
+    { key: `${path} ${Boolean(latestPage)} ${Boolean(frozen)}` },
+  );
+  if (!latestPage) return { items: undefined, error, loadMore: null, refresh: null };
 
-  const { data: firstPage, error } = useResource(path, isExtended ? loaded.refreshKey : refreshKey);
-  if (!firstPage) return { items: undefined, error, loadMore: null, refresh: null };
-
-  const pages = isExtended ? loaded.pages : [firstPage];
+  const shown = frozen ?? steady;
+  const { pages, isPaused } = shown;
   const cursor = pages.at(-1).next_cursor;
   async function loadMore() {
     const page = await request(`${path}&cursor=${cursor}`);
-    setLoaded({ refreshKey, ...loaded, path, pages: [...pages, page] });
+    setFrozen({ ...shown, pages: [...pages, page] });
   }
-  const isOutdated = isExtended && loaded.refreshKey !== refreshKey;
+  // The key alone is not enough, because a list can be frozen while its reload is under way.
+  const isOutdated =
+    frozen !== null &&
+    (frozen.refreshKey !== refreshKey || JSON.stringify(pages[0]) !== JSON.stringify(latestPage));
   return {
     items: pages.flatMap((page) => page.items),
     firstPage: pages[0],
     loadMore: cursor ? loadMore : null,
-    refresh: isOutdated ? () => setLoaded({}) : null,
+    refresh: isOutdated ? () => setFrozen(null) : null,
+    isPaused,
+    togglePause: () => setFrozen(isPaused ? null : { ...shown, isPaused: true }),
   };
 }

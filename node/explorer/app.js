@@ -7,11 +7,12 @@
 // Links have no leading slash. They are relative to the <base> element, so they also work when a
 // proxy serves the node under a sub-path.
 import { html, render, useState } from "./vendor/preact-htm.js";
-import { ROOT_PATH, failedLoads } from "./api.js";
+import { ROOT_PATH, failedLoads, firstLoads } from "./api.js";
 import { nowMs } from "./clock.js";
-import { asSentence, formatDateTime, formatNumber } from "./format.js";
+import { TIME_ZONE, asSentence, formatDateTime, formatNumber } from "./format.js";
 import { followNode, live, useLive } from "./live.js";
 import { Search } from "./search.js";
+import { enterVisit } from "./visit.js";
 
 /**
  * Maps the first segment of a URL path to the module in pages/ that renders it. The server must
@@ -108,7 +109,7 @@ function Header({ path }) {
   const renderMenuItem = (item) =>
     html`<a href=${item.href} aria-current=${item.href === path ? "page" : null}>${item.label}</a>`;
   return html`
-    <a class="skip-link button" href="${path}#content">Skip to content</a>
+    <a class="skip-link button" href="${path}#content" onClick=${skipToContent}>Skip to content</a>
     <header class="site-header">
       <div>
         <${Brand} status=${state.status} />
@@ -122,6 +123,12 @@ function Header({ path }) {
       ${isIncomplete && html`<p class="reason bad" role="alert">${INCOMPLETE_NOTICE}</p>`}
       ${hasChainChanged && html`<p class="reason" role="alert">${CHAIN_CHANGE_NOTICE}</p>`}
     </header>`;
+}
+
+/** Following the link would start a new visit, and drop the query of the page's URL. */
+function skipToContent(event) {
+  event.preventDefault();
+  document.getElementById("content").focus();
 }
 
 function Brand({ status }) {
@@ -154,7 +161,6 @@ const historyNote = (status) => `History begins at block ${formatNumber(status.f
 function Footer() {
   const { status } = useLive();
   const [activeScheme, setActiveScheme] = useState(localStorage.getItem("theme") ?? "light dark");
-  const { timeZone } = Intl.DateTimeFormat().resolvedOptions();
 
   function selectTheme(scheme) {
     localStorage.setItem("theme", scheme);
@@ -175,7 +181,7 @@ function Footer() {
     <div>
       <span>Served by node ${status?.name}, version ${status?.version}</span>
       ${status?.first_height > 0 && html`<span>${historyNote(status)}</span>`}
-      <span>Time zone: ${timeZone.replaceAll("_", " ")}</span>
+      <span>Time zone: ${TIME_ZONE}</span>
       <span role="group" aria-label="Theme">${THEMES.map(renderThemeButton)}</span>
     </div>
   </footer>`;
@@ -185,12 +191,13 @@ function Footer() {
 
 /**
  * The whole document. The page component receives the parts of the path as properties: for
- * asset/issuer/MYR, `pageName` is "asset" and `id` is "issuer/MYR". On a different chain, and when
- * the node halts because its ledger may be wrong, the page gets a new key, which discards its data.
+ * asset/issuer/MYR, `pageName` is "asset" and `id` is "issuer/MYR". For another visit, on a different
+ * chain, and when the node halts because its ledger may be wrong, the page gets a new key, which
+ * discards its data.
  */
-function App({ path, Page }) {
+function App({ path, visitId, Page }) {
   const { isStale, chainChanges, network } = useLive();
-  const pageKey = `${chainChanges} ${network?.state === "halted"} ${path}`;
+  const pageKey = `${chainChanges} ${network?.state === "halted"} ${visitId}`;
   const [pageName, ...idSegments] = path.split("/").map(decodeSegment);
   return html`
     <${Header} path=${path} />
@@ -224,6 +231,9 @@ function UnreachablePage() {
 /** Return the path of a link or of `location`, relative to the home page. */
 const relativePath = ({ pathname }) => pathname.slice(ROOT_PATH.length);
 
+/** The visit on display, or null while its page is still loading and is not scrolled into place. */
+let placedVisit = null;
+
 /** Render the page for the current URL. A page's module is downloaded when it is first needed. */
 async function renderCurrentPage() {
   const path = relativePath(location);
@@ -233,7 +243,27 @@ async function renderCurrentPage() {
     () => UnreachablePage,
   );
   if (path !== relativePath(location)) return; // The user navigated away during the download.
-  render(html`<${App} path=${path} Page=${Page} />`, document.body);
+  if (placedVisit) placedVisit.scrollY = scrollY;
+  const visit = enterVisit();
+  render(html`<${App} path=${path} visitId=${visit.id} Page=${Page} />`, document.body);
+  scrollIntoPlace(visit);
+}
+
+/**
+ * Scroll to where the user left the page, or else to the element that the URL's fragment names. The
+ * browser cannot do that by itself, because the page is empty until its data has arrived.
+ */
+async function scrollIntoPlace(visit) {
+  placedVisit = null;
+  scrollTo(0, 0);
+  do {
+    await new Promise(requestAnimationFrame);
+    if (history.state?.visitId !== visit.id) return;
+  } while ((firstLoads.size > 0 || !live.status) && scrollY === 0);
+  placedVisit = visit;
+  if (scrollY > 0) return; // The user has scrolled in the meantime.
+  if (visit.scrollY !== null) scrollTo(0, visit.scrollY);
+  else document.querySelector(`main [id="${CSS.escape(location.hash.slice(1))}"]`)?.scrollIntoView();
 }
 
 /** Go to another page without reloading the document. */
@@ -241,7 +271,6 @@ async function navigate(href) {
   acknowledgedChainChanges = live.chainChanges;
   history.pushState(null, "", href);
   await renderCurrentPage();
-  scrollTo(0, 0);
   // Moving the focus makes a screen reader continue with the new content.
   document.getElementById("content").focus({ preventScroll: true });
 }
@@ -253,8 +282,7 @@ function onClick(event) {
   const isPlainClick = event.button === 0 && !event.ctrlKey && !event.metaKey && !event.shiftKey;
   const opensElsewhere = link.hasAttribute("download") || link.target;
   const isExplorerPage = relativePath(link).split("/")[0] in PAGE_MODULES;
-  const isWithinPage = link.hash !== "" && link.pathname === location.pathname;
-  if (!isPlainClick || opensElsewhere || !isExplorerPage || isWithinPage) return;
+  if (!isPlainClick || opensElsewhere || !isExplorerPage || event.defaultPrevented) return;
   event.preventDefault();
   navigate(link.pathname + link.hash);
 }
@@ -284,6 +312,7 @@ new MutationObserver(updateTitle).observe(document.body, {
   characterData: true,
   subtree: true,
 });
+history.scrollRestoration = "manual";
 addEventListener("popstate", renderCurrentPage);
 document.addEventListener("click", onClick);
 document.addEventListener("keydown", onKeyDown);

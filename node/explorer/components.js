@@ -38,6 +38,11 @@ export function AssetLink({ id }) {
   return html`<a class="asset" href=${assetPath(id)}>${issuer}${id.slice(end)}</a>`;
 }
 
+/** Text that differs on paper, where nothing can be clicked and "3 s" does not stay true. */
+export function ScreenOrPaper({ screen, paper }) {
+  return html`<span class="screen-only">${screen}</span><span class="paper-only">${paper}</span>`;
+}
+
 /**
  * Text that a user chose, such as a memo. It can contain quotation marks, so its style also marks
  * where it ends, and it cannot pass for a statement of the ledger.
@@ -104,7 +109,8 @@ const COPY_FEEDBACK_MS = 1500;
 export function Id({ value, label = "id", showAll = false }) {
   const fits = showAll || value.length <= 18;
   const text = fits ? value : `${value.slice(0, 8)}…${value.slice(-6)}`;
-  return html`<span class="id">${text}</span><${CopyButton} text=${value} label=${label} />`;
+  const shown = fits ? text : html`<${ScreenOrPaper} screen=${text} paper=${value} />`;
+  return html`<span class="id">${shown}</span><${CopyButton} text=${value} label=${label} />`;
 }
 
 /** A shell command with a copy button. */
@@ -183,7 +189,8 @@ export function Facts({ rows }) {
 }
 
 /**
- * A table. Each row is `{ cells, id }`, where the optional `id` is a target for links.
+ * A table. Each row is `{ cells, id, key }`, where the optional `id` is a target for links. If rows
+ * can move, each needs an `id` or a `key`, so that the keyboard focus moves with it.
  * The last `numberColumns` columns are aligned to the right.
  * On a narrow screen the cells are stacked, and each one shows its column name from `data-label`.
  */
@@ -198,7 +205,8 @@ export function Table({
     html`<th scope="col" class=${cellClass(index)}>${name}</th>`;
   const renderCell = (cell, index) =>
     html`<td data-label=${columns[index]} class=${cellClass(index)}>${cell}</td>`;
-  const renderRow = ({ id, cells }) => html`<tr id=${id}>${cells.map(renderCell)}</tr>`;
+  const renderRow = ({ id, key = id, cells }) =>
+    html`<tr key=${key} id=${id}>${cells.map(renderCell)}</tr>`;
   return html`
     <table class="stacking">
       <thead><tr>${columns.map(renderHeading)}</tr></thead>
@@ -214,6 +222,7 @@ export function LoadMore({ onClick, label }) {
   const load = () => onClick().then(() => setError(null), setError);
   return html`<p class="actions">
     <button class="button" type="button" onClick=${load}>${label}</button>
+    <span class="paper-only">This list is incomplete: further pages were not loaded.</span>
     ${error && html`<span class="bad" role="alert">${asSentence(error.message)}</span>`}
   </p>`;
 }
@@ -224,14 +233,26 @@ export function LoadMore({ onClick, label }) {
  */
 export function ListEnd({ list, label = "Show more", isHistory = false }) {
   if (list.error) return html`<p class="bad" role="alert">${asSentence(list.error.message)}</p>`;
-  const outdatedNotice = html`<p class="actions">
-    <span class="muted">This list does not include the latest blocks.</span>
-    <button class="button quiet" type="button" onClick=${list.refresh}>Refresh</button>
-  </p>`;
   return html`
     <${LoadMore} onClick=${list.loadMore} label=${label} />
     ${isHistory && list.items && !list.loadMore && html`<${HistoryStart} />`}
-    ${list.refresh && outdatedNotice}`;
+    <${OutdatedNotice} list=${list} />`;
+}
+
+/** Says that a list from `usePagedList` is not current. It stays in view as long as the list does. */
+export function OutdatedNotice({ list }) {
+  if (!list.refresh) return null;
+  return html`<p class="actions outdated">
+    <span class="muted">This list does not include the latest blocks.</span>
+    <button class="button quiet" type="button" onClick=${list.refresh}>Refresh</button>
+  </p>`;
+}
+
+/** The button that pauses and resumes a list from `usePagedList`. */
+export function PauseButton({ list: { isPaused, togglePause } }) {
+  return html`<button class="button quiet" type="button" aria-pressed=${isPaused} onClick=${togglePause}>
+    ${isPaused ? "Resume" : "Pause"}
+  </button>`;
 }
 
 /** Says where history begins. Even block 0 may have a past, if the chain continues an export. */

@@ -78,6 +78,9 @@ export const shortId = (id) => `${id.slice(0, 8)}…`;
 // --- Times ---------------------------------------------------------------------------------------
 // The arguments are milliseconds. Dates and times are shown in the browser's time zone.
 
+/** The name of the browser's time zone, such as "Asia/Kuala Lumpur". */
+export const TIME_ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone.replaceAll("_", " ");
+
 /** Format a time of day as "14:05:09". */
 export const formatTime = (ms) => new Date(ms).toLocaleTimeString("en-GB");
 

@@ -1,13 +1,17 @@
 // Lists of transactions and blocks, with one clickable row per item.
 import { html } from "./vendor/preact-htm.js";
-import { StatusLabel } from "./components.js";
-import { formatAge, formatCount, formatDate, formatNumber, shortId } from "./format.js";
+import { ScreenOrPaper, StatusLabel } from "./components.js";
+import { formatAge, formatCount, formatDate, formatDateTime, formatNumber, shortId } from "./format.js";
 import { Sentence, isProven } from "./sentences.js";
 import { SignerSeats } from "./validators.js";
 
+function Age({ ms }) {
+  return html`<time><${ScreenOrPaper} screen=${formatAge(ms)} paper=${formatDateTime(ms)} /></time>`;
+}
+
 /** The default `lastColumn` of TransactionList: the age of the block, or the time spent pending. */
 function ageColumn(transaction) {
-  return html`<time>${formatAge(transaction.time_ms ?? transaction.times?.received_ms)}</time>`;
+  return html`<${Age} ms=${transaction.time_ms ?? transaction.times?.received_ms} />`;
 }
 
 /** An alternative `lastColumn` for TransactionList: the date of the block. */
@@ -39,13 +43,21 @@ export function TransactionList({ transactions = [], lastColumn = ageColumn, pag
   return html`<ol class="rows transactions">${transactions.map(renderRow)}</ol>`;
 }
 
-export function BlockList({ blocks, validators }) {
+/** A list of blocks. `network` is the response of /v1/consensus. */
+export function BlockList({ blocks, network }) {
+  function renderSigners({ epoch, signers }) {
+    if (signers.length === 0) return html`<span class="small">no own certificate</span>`;
+    // The seats are those of today's validators, and another epoch may have had others.
+    if (epoch !== network.epoch)
+      return html`<span class="small">${formatCount(signers.length, "signature")}</span>`;
+    return html`<${SignerSeats} validators=${network.validators} signers=${signers} />`;
+  }
   const renderRow = (block) => html`
     <li key=${block.height}>
       <a class="row-link" href="block/${block.height}">${formatNumber(block.height)}</a>
-      <${SignerSeats} validators=${validators} signers=${block.signers} />
+      ${renderSigners(block)}
       <span class="muted">${formatCount(block.transaction_count, "transaction")}</span>${" "}
-      <time>${formatAge(block.time_ms)}</time>
+      <${Age} ms=${block.time_ms} />
     </li>`;
   return html`<ol class="rows blocks">${blocks.map(renderRow)}</ol>`;
 }

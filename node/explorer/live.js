@@ -6,6 +6,7 @@
 import { useEffect, useLayoutEffect, useRef, useState } from "./vendor/preact-htm.js";
 import { ROOT_PATH, request } from "./api.js";
 import { followClock } from "./clock.js";
+import { forgetVisitStates } from "./visit.js";
 
 /** The pause between two polls. */
 const POLL_INTERVAL_MS = 1000;
@@ -27,6 +28,8 @@ export const live = {
   isStale: false,
   /** How often the node has turned out to serve another chain than before. */
   chainChanges: 0,
+  /** How often a poll could not tell whether the node still serves the same chain. */
+  gaps: 0,
 };
 
 /**
@@ -87,28 +90,30 @@ async function fetchBlocks(status) {
 }
 
 /**
- * Return whether the node still serves the chain whose blocks this page has shown. The chain id
- * alone does not tell, because a network that is reset keeps its genesis.
+ * Return whether the node still serves the chain whose blocks this page has shown, or null if that
+ * cannot be told. The chain id is not enough, because a network that is reset keeps its genesis.
  */
 async function isSameChain(status, blocks) {
   if (live.status === null) return true;
   if (status.chain_id !== live.status.chain_id) return false;
   const [shown] = live.blocks;
   const [latest] = blocks;
-  if (!shown || !latest) return true; // The node is halted, or it was.
+  if (!shown || !latest) return null; // The node is halted, or it was.
   if (latest.height < shown.height) {
     // Another node behind the same load balancer can be behind, and so can a restored node.
     const isCatchingUp = status.network_height >= shown.height;
     const hasShownBlock = live.blocks.some((block) => block.hash === latest.hash);
-    return isCatchingUp || (hasShownBlock && latest.height > 0);
+    if (hasShownBlock && latest.height > 0) return true;
+    return isCatchingUp ? null : false;
   }
-  if (blocks.some((block) => block.hash === shown.hash)) return true;
+  const atShownHeight = blocks.find((block) => block.height === shown.height);
+  if (atShownHeight) return atShownHeight.hash === shown.hash;
   // A members-only proxy lets strangers use this page, but would ask for a password for a block.
-  if (location.pathname === `${ROOT_PATH}verify`) return true;
+  if (location.pathname === `${ROOT_PATH}verify`) return null;
   try {
     return (await request(`/v1/blocks/${shown.height}`)).hash === shown.hash;
   } catch (error) {
-    if (error.status === 410) return true; // The node has pruned the block.
+    if (error.status === 410) return null; // The node has pruned the block.
     throw error;
   }
 }
@@ -116,10 +121,13 @@ async function isSameChain(status, blocks) {
 async function poll() {
   const [status, network] = await Promise.all([request("/v1/status"), request("/v1/consensus")]);
   const blocks = network.state === "halted" ? [] : await fetchBlocks(status);
-  const chainChanges = live.chainChanges + ((await isSameChain(status, blocks)) ? 0 : 1);
+  const isSame = await isSameChain(status, blocks);
+  if (!isSame) forgetVisitStates();
+  const chainChanges = live.chainChanges + (isSame === false ? 1 : 0);
+  const gaps = live.gaps + (isSame === null ? 1 : 0);
   followClock(status);
   // This also causes the redraw that advances relative times such as "3 s".
-  update({ status, network, blocks, chainChanges, updatedMs: Date.now(), isStale: false });
+  update({ status, network, blocks, chainChanges, gaps, updatedMs: Date.now(), isStale: false });
 }
 
 /** Wait until the next poll is due. A hidden tab does not poll, and resumes when it is shown. */

@@ -1,13 +1,19 @@
 // The statement on an account's page: its debits and credits, with filters and a CSV download.
 import { html, useState } from "./vendor/preact-htm.js";
 import { usePagedList } from "./api.js";
-import { nowMs } from "./clock.js";
-import { Account, ListEnd, Quote, Section } from "./components.js";
-import { formatAmount, formatChange, formatDate, formatDateTime } from "./format.js";
+import { Account, HistoryStart, ListEnd, Quote, Section } from "./components.js";
+import {
+  TIME_ZONE,
+  formatAmount,
+  formatChange,
+  formatDate,
+  formatDateTime,
+  formatNumber,
+} from "./format.js";
 import { TransactionList, dateColumn } from "./lists.js";
-import { useLive } from "./live.js";
+import { useVisitState } from "./visit.js";
 
-const SELECTABLE_MONTHS = 12;
+const ALL_DATES = { value: "", label: "All dates" };
 const ALL_ASSETS = "";
 /** The choice that lists transactions instead, including those that failed or moved nothing. */
 const ALL_TRANSACTIONS = "transactions";
@@ -18,74 +24,133 @@ const KIND_LABELS = { mint: "Issued", burn: "Burned" };
 
 /**
  * The statement of an account, newest first. The node computes the lines and the CSV file.
- * A change of `height` refreshes the list.
+ * A change of `height` refreshes the list. `status` is the response of /v1/status.
+ *
+ * The filters are in the page's URL, as in `?asset=issuer/MYR&month=2027-01`.
  */
-export function Statement({ address, height, balances }) {
-  const [choice, setChoice] = useState(balances[0]?.asset ?? ALL_TRANSACTIONS);
-  const [monthStartMs, setMonthStartMs] = useState("");
-  const showsTransactions = choice === ALL_TRANSACTIONS;
-  const query = buildQuery(showsTransactions ? ALL_ASSETS : choice, monthStartMs);
-  const route = showsTransactions ? "transactions" : "statement";
-  const list = usePagedList(`/v1/accounts/${address}/${route}?limit=20&${query}`, height);
-
-  const { status } = useLive();
-  const reachesHistoryStart = !monthStartMs || Number(monthStartMs) <= status?.first_time_ms;
-
+export function Statement({ address, height, balances, status }) {
+  // The default stays the same even if another balance becomes the largest.
+  const [defaultChoice] = useVisitState("asset", balances[0]?.asset ?? ALL_TRANSACTIONS);
+  const [filters, setFilters] = useUrlQuery({ asset: defaultChoice, month: ALL_DATES.value });
   const assetOptions = [
     ...balances.map((balance) => ({ value: balance.asset, label: balance.asset })),
     { value: ALL_ASSETS, label: "All assets" },
     { value: ALL_TRANSACTIONS, label: "All activity" },
   ];
-  const periodOptions = [{ value: "", label: "All dates" }, ...recentMonths()];
-  const isEmpty = list.items?.length === 0 && !list.loadMore;
-  const emptyText = monthStartMs ? "Nothing was found in this month." : "Nothing was found.";
+  const periodOptions = [ALL_DATES, ...monthsOfHistory(status)];
+  const period = periodOptions.find(({ value }) => value === filters.month);
+  // The URL can also name a title or an asset that is not listed. The node reports an unknown one.
+  const assetLabel = assetOptions.find(({ value }) => value === filters.asset)?.label ?? filters.asset;
+
+  const showsTransactions = filters.asset === ALL_TRANSACTIONS;
+  const query = period && buildQuery(showsTransactions ? ALL_ASSETS : filters.asset, period, status);
+  const route = showsTransactions ? "transactions" : "statement";
+  const list = usePagedList(period ? `/v1/accounts/${address}/${route}?limit=20&${query}` : null, height);
+
   const downloadLink = html`
     <a class="button quiet" href="v1/accounts/${address}/statement.csv?${query}" download>
       Download CSV
     </a>`;
-  const content = showsTransactions
+  const rows = showsTransactions
     ? html`<${TransactionList} transactions=${list.items} lastColumn=${dateColumn} pageSubject=${address} />`
-    : html`<${Lines} lines=${list.items ?? []} namesAssets=${choice === ALL_ASSETS} />`;
+    : html`<${Lines} lines=${list.items ?? []} namesAssets=${filters.asset === ALL_ASSETS} />`;
+  const isEmpty = list.items?.length === 0 && !list.loadMore;
+  const emptyText = filters.month ? "Nothing was found in this month." : "Nothing was found.";
+  const content = html`
+    <p>
+      <b class="asset">${assetLabel}</b>. Period: ${period?.label}. Time zone: ${TIME_ZONE}.${" "}
+      <span class="muted">The CSV file has times in UTC.</span>
+    </p>
+    <${Coverage} period=${period} status=${status} page=${list.firstPage} />
+    ${rows}
+    ${isEmpty && html`<p>${emptyText}</p>`}`;
 
-  return html`<${Section} title="Statement" note=${downloadLink}>
+  return html`<${Section} title="Statement" note=${list.items && downloadLink}>
     <form class="filters">
-      <${Select} label="Asset" options=${assetOptions} value=${choice} onSelect=${setChoice} />
+      <${Select}
+        label="Asset"
+        options=${assetOptions}
+        value=${filters.asset}
+        onSelect=${(asset) => setFilters({ ...filters, asset })}
+      />
       <${Select}
         label="Period"
         options=${periodOptions}
-        value=${monthStartMs}
-        onSelect=${setMonthStartMs}
+        value=${filters.month}
+        onSelect=${(month) => setFilters({ ...filters, month })}
       />
     </form>
-    ${monthStartMs && list.firstPage?.opening_balance && html`<${Totals} page=${list.firstPage} />`}
-    ${list.firstPage?.is_partial && html`<p class="muted">${PARTIAL_NOTE}</p>`}
-    ${content}
-    ${isEmpty && html`<p>${emptyText}</p>`}
-    <${ListEnd} list=${list} label="Show earlier" isHistory=${reachesHistoryStart} />
+    ${!period && html`<${UnknownMonth} text=${filters.month} />`}
+    ${list.items && content}
+    <${ListEnd} list=${list} label="Show earlier" isHistory=${period === ALL_DATES && !status.first_height} />
   <//>`;
 }
 
-/** Build the query for the two filters. An empty string means that a filter is not set. */
-function buildQuery(asset, monthStartMs) {
+/** Like `useState` for an object of strings, which are also kept in the query of the page's URL. */
+function useUrlQuery(defaults) {
+  const [values, setValues] = useState({
+    ...defaults,
+    ...Object.fromEntries(new URLSearchParams(location.search)),
+  });
+  function setQuery(newValues) {
+    history.replaceState(history.state, "", `${location.pathname}?${new URLSearchParams(newValues)}`);
+    setValues(newValues);
+  }
+  return [values, setQuery];
+}
+
+/** Return whether the node has pruned the blocks at the start of a period. */
+const startsInPrunedBlocks = ({ startMs = 0 }, status) =>
+  status.first_height > 0 && startMs < status.first_time_ms;
+
+/** Build the query for the node. An empty `asset` stands for all assets. */
+function buildQuery(asset, period, status) {
   const query = new URLSearchParams();
   if (asset) query.set("asset", asset);
-  if (monthStartMs) {
-    const start = new Date(Number(monthStartMs));
-    const end = new Date(start.getFullYear(), start.getMonth() + 1, 1);
-    query.set("from", start.getTime());
-    query.set("to", end.getTime());
-  }
+  if (period === ALL_DATES) return query;
+  // The node rejects a start that it has pruned. Without a start, it begins at its first block.
+  if (!startsInPrunedBlocks(period, status)) query.set("from", period.startMs);
+  query.set("to", period.endMs);
   return query;
 }
 
-/** Return options for the current month and the months before it, newest first. */
-function recentMonths() {
-  const now = new Date(nowMs());
-  return Array.from({ length: SELECTABLE_MONTHS }, (_, monthsAgo) => {
-    const start = new Date(now.getFullYear(), now.getMonth() - monthsAgo, 1);
-    const label = start.toLocaleDateString("en-GB", { month: "long", year: "numeric" });
-    return { value: start.getTime(), label };
-  });
+/** Return an option for each month of the node's history, newest first, in the browser's zone. */
+function monthsOfHistory(status) {
+  const first = new Date(status.first_time_ms);
+  const startOf = (index) => new Date(first.getFullYear(), first.getMonth() + index, 1);
+  const latestMs = Math.max(status.now_ms, status.time_ms);
+  const months = [];
+  for (let index = 0; startOf(index) <= latestMs; index += 1) {
+    const start = startOf(index);
+    months.unshift({
+      value: `${start.getFullYear()}-${String(start.getMonth() + 1).padStart(2, "0")}`,
+      label: start.toLocaleDateString("en-GB", { month: "long", year: "numeric" }),
+      startMs: start.getTime(),
+      endMs: startOf(index + 1).getTime(),
+    });
+  }
+  return months;
+}
+
+function UnknownMonth({ text }) {
+  return html`
+    <p class="bad" role="alert">
+      The address asks for the month <${Quote} text=${text} />, which is not a month of this node's
+      history. Choose a period from the list.
+    </p>
+    <${HistoryStart} />`;
+}
+
+/** The balances of a month, and what the statement lacks. `page` is its first page. */
+function Coverage({ period, status, page }) {
+  const isMonth = period !== ALL_DATES;
+  const lacksStartOfMonth = isMonth && period.startMs < status.first_time_ms;
+  const isPruned = startsInPrunedBlocks(period, status);
+  return html`
+    ${lacksStartOfMonth && html`<p>This statement covers only part of the month.</p>`}
+    ${(lacksStartOfMonth || isPruned) && html`<${HistoryStart} />`}
+    ${isMonth && page.opening_balance && html`<${Totals} page=${page} />`}
+    ${page.is_partial && html`<p class="muted">${PARTIAL_NOTE}</p>`}`;
 }
 
 /** Return [date, lines] pairs, keeping the order of the lines. */
@@ -99,9 +164,12 @@ function groupByDate(lines) {
   return [...groups];
 }
 
+/** A list of options. A `value` that is not among them is shown too, but cannot be chosen. */
 function Select({ label, options, value, onSelect }) {
+  const isListed = options.some((option) => option.value === value);
   const onChange = (event) => onSelect(event.target.value);
   return html`<select class="field" aria-label=${label} value=${value} onChange=${onChange}>
+    ${!isListed && html`<option value=${value} disabled>${value}</option>`}
     ${options.map((option) => html`<option value=${option.value}>${option.label}</option>`)}
   </select>`;
 }
@@ -111,7 +179,8 @@ function Totals({ page }) {
   const closing = formatAmount(page.closing_balance, page.decimals);
   const note = page.is_partial ? " so far" : "";
   const began = page.chain_began_ms;
-  const when = began ? ` when this chain began (${formatDateTime(began)})` : "";
+  let when = began ? ` when this chain began (${formatDateTime(began)})` : "";
+  if (page.omits_pruned_blocks) when = ` before block ${formatNumber(page.from_height)}`;
   return html`<p class="muted">Opening balance ${opening}${when}, closing balance ${closing}${note}</p>`;
 }
 

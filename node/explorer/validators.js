@@ -19,6 +19,9 @@ export function chamberMembers(validators, chamber) {
     .sort((a, b) => nameCollator.compare(a.name, b.name));
 }
 
+/** Return the blocks of one epoch. Only those can be drawn with that epoch's validators. */
+export const blocksOfEpoch = (blocks, epoch) => blocks.filter((block) => block.epoch === epoch);
+
 /** One seat. It takes its color and shape from the chamber class of an enclosing element. */
 export function Seat({ isFilled }) {
   return html`<i class="seat ${isFilled ? "" : "empty"}"></i>`;

@@ -82,31 +82,6 @@ async function send(sender, ...operations) {
   return (await fetch(`${nodeUrl}/v1/transactions/${(await response.json()).id}`)).json();
 }
 
-test("a list pauses when the pointer moves over it, but not when it appears under it", async () => {
-  const [alice, bob] = accounts;
-  const pay = (amount) =>
-    send(alice, { type: "transfer", to: bob.address, asset: alice.asset, amount });
-  await pay("101");
-  const page = await openPage(nodeUrl);
-  const list = page.locator(".transactions");
-  await list.getByRole("link", { name: "paid", exact: true }).first().click();
-  await page.getByText("Final", { exact: true }).waitFor();
-  await page.goBack();
-  await page.locator(".transactions:hover").waitFor();
-  await pay("202");
-  await waitForText(page, /paid 2\.02/);
-
-  await list.hover();
-  const hasPayment = async (response) =>
-    response.url().includes("/v1/transactions?") && (await response.text()).includes('"303"');
-  await Promise.all([page.waitForResponse(hasPayment), pay("303")]);
-  await page.waitForResponse("**/v1/status");
-  assert.doesNotMatch(await list.innerText(), /3\.03/);
-  await page.locator("h1").hover();
-  await waitForText(page, /paid 3\.03/);
-  await page.close();
-});
-
 /** Open the page of the newest transaction. Return its heading, its text, and the links in it. */
 async function readLatestTransaction(pattern = /in its block/) {
   const [{ id }] = (await new Client(nodeUrl).request("/v1/transactions?limit=1")).items;
@@ -415,8 +390,11 @@ test("changing a statement's filter discards the pages that were already loaded"
   const page = await openPage(`${nodeUrl}/account/${carol.address}`);
   await page.getByRole("button", { name: "Show earlier" }).click();
   await page.locator(".statement .row-link").nth(20).waitFor();
-  await page.getByLabel("Period").selectOption({ index: 6 });
-  await waitForText(page, /Nothing was found in this month.*This chain began on/s);
+  for (const label of ["All assets", alice.asset]) {
+    await page.getByLabel("Asset").selectOption({ label });
+    await page.locator("b", { hasText: label }).waitFor();
+    assert.equal(await page.locator(".statement .row-link").count(), 20);
+  }
   await page.close();
 });
 

@@ -14,10 +14,11 @@ import {
   Section,
 } from "../components.js";
 import { formatCount, formatNumber, isTitle, shortAddress } from "../format.js";
-import { useRefreshKey } from "../live.js";
+import { useLive, useRefreshKey } from "../live.js";
 import { Statement } from "../statement.js";
 
 export default function AccountPage({ id }) {
+  const { status } = useLive();
   const { data, error } = useResource(`/v1/accounts/${encodeURIComponent(id)}`, useRefreshKey());
   // The account's own response has only the start of a long list, which is then loaded separately.
   const useLongList = (isLong, path) =>
@@ -25,7 +26,7 @@ export default function AccountPage({ id }) {
   const balanceList = useLongList(data?.has_more_balances, "balances?type=fungible&limit=100");
   const titleList = useLongList(data?.has_more_balances, "balances?type=title&limit=20");
   const lockedList = useLongList(data?.has_more_locked, "locked?limit=20");
-  if (!data) return html`<${LoadingOrError} error=${error} />`;
+  if (!data || !status) return html`<${LoadingOrError} error=${error} />`;
 
   const { account, height } = data;
   const balances = (balanceList.items ?? data.balances)
@@ -55,7 +56,7 @@ export default function AccountPage({ id }) {
       </dl>
     </div>
     <div class="columns">
-      <${Statement} address=${id} height=${height} balances=${balances} />
+      <${Statement} address=${id} height=${height} balances=${balances} status=${status} />
       <aside>
         <${SideList} title="Locked amounts" list=${lockedList} isEmpty=${!lockedAmounts.length}>
           ${lockedAmounts.map(renderLockedAmount)}

@@ -154,6 +154,7 @@ function Holders({ asset, isTitle, holders }) {
     </span>`;
   }
   const rows = items.map((holder) => ({
+    key: holder.account,
     cells: [
       html`<span>
         <${Account} address=${holder.account} parties=${{ [holder.account]: holder }} />

@@ -1,7 +1,7 @@
 // The list of all assets and registers, with the first titles of each register.
 import { html } from "../vendor/preact-htm.js";
 import { usePagedList, useResource } from "../api.js";
-import { ListEnd, LoadingOrError, Section, Table } from "../components.js";
+import { ListEnd, LoadingOrError, ScreenOrPaper, Section, Table } from "../components.js";
 import { REGISTER_CLASSES, assetPath, formatAmount, formatClass, titleReference } from "../format.js";
 import { useRefreshKey } from "../live.js";
 
@@ -18,6 +18,7 @@ export default function AssetsPage() {
   function assetRow({ id, name, asset_class: assetClass, supply, decimals }) {
     const isRegister = REGISTER_CLASSES.includes(assetClass);
     return {
+      key: id,
       cells: [
         html`<span><a href=${assetPath(id)}>${name}</a> <span class="asset memo">${id}</span></span>`,
         isRegister ? `register (${assetClass})` : formatClass(assetClass),
@@ -44,8 +45,9 @@ function FirstTitles({ register, refreshKey }) {
   const { data: page } = useResource(path, refreshKey);
   if (!page) return null;
   if (page.items.length === 0) return "no titles";
+  const more = html`<${ScreenOrPaper} screen="All titles" paper="and more titles" />`;
   return html`<ul>
     ${page.items.map(({ id }) => html`<li><a href=${assetPath(id)}>${titleReference(id)}</a></li>`)}
-    ${page.next_cursor && html`<li><a class="muted" href=${assetPath(register)}>All titles</a></li>`}
+    ${page.next_cursor && html`<li><a class="muted" href=${assetPath(register)}>${more}</a></li>`}
   </ul>`;
 }

@@ -44,7 +44,7 @@ export default function OrdersPage() {
   const list = usePagedList("/v1/orders?limit=20", useRefreshKey());
   if (!list.items) return html`<${LoadingOrError} error=${list.error} />`;
   const rows = list.items.flatMap((transaction) =>
-    ordersIn(transaction).map((order) => orderRow(order, transaction)),
+    ordersIn(transaction).map((order, index) => orderRow(order, index, transaction)),
   );
   return html`
     <h1>Court orders</h1>
@@ -59,10 +59,11 @@ export default function OrdersPage() {
     <//>`;
 }
 
-function orderRow(order, transaction) {
+function orderRow(order, index, transaction) {
   const { parties, organisations } = transaction;
   const { href, summary, expiry } = describeOrder(order, transaction);
   return {
+    key: `${transaction.id} ${index}`,
     cells: [
       html`<a class="row-link" href=${href}><time>${formatDate(transaction.time_ms)}</time></a>`,
       html`<span><${Organisations} ids=${order.agencies} names=${organisations} showsIds /></span>`,

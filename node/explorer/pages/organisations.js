@@ -1,10 +1,10 @@
 // The governance page: validators, member organisations, licences and past epochs.
-import { html, useEffect } from "../vendor/preact-htm.js";
+import { html } from "../vendor/preact-htm.js";
 import { requestAll, usePagedList, useResource } from "../api.js";
 import { BlockLink, Expiry, ListEnd, Quote, Section, Table } from "../components.js";
 import { REGISTER_CLASSES, formatClass, formatCount, formatDate } from "../format.js";
 import { useLive, useRefreshKey } from "../live.js";
-import { CHAMBERS, PARTICIPATION_LEGEND, ValidatorTable } from "../validators.js";
+import { CHAMBERS, PARTICIPATION_LEGEND, ValidatorTable, blocksOfEpoch } from "../validators.js";
 
 /** The lists on this page change rarely and can take many requests, so they are reloaded slowly. */
 const RELOAD_INTERVAL_MS = 10_000;
@@ -19,13 +19,10 @@ export default function OrganisationsPage() {
   const licences = useCompleteList("/v1/licences?limit=100");
   const epochs = usePagedList("/v1/epochs?order=desc", refreshKey);
   const isLoaded = Boolean(network && organisations && licences && epochs.items);
-  // The browser cannot scroll to /organisations#ID by itself, because the row does not exist yet.
-  useEffect(() => {
-    if (isLoaded) document.getElementById(location.hash.slice(1))?.scrollIntoView();
-  }, [isLoaded]);
   if (!isLoaded) return null;
 
   const { quorum, validators } = network;
+  const recentBlocks = blocksOfEpoch(blocks, network.epoch);
   const names = new Map(organisations.map(({ id, name }) => [id, name]));
   const nameOf = (id) => names.get(id) ?? id;
   const legend = html`<span class="wide-only">${PARTICIPATION_LEGEND}</span>`;
@@ -38,7 +35,7 @@ export default function OrganisationsPage() {
       the commercial chamber.
     </p>
     <${Section} title="Validators" note=${legend}>
-      <${ValidatorTable} validators=${validators} chambers=${CHAMBERS} blocks=${blocks} />
+      <${ValidatorTable} validators=${validators} chambers=${CHAMBERS} blocks=${recentBlocks} />
     <//>
     <div class="columns">
       <div>

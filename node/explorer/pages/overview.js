@@ -1,10 +1,11 @@
 // The home page: the state of the network, its validators, and the latest transactions and blocks.
-import { html, useRef, useState } from "../vendor/preact-htm.js";
-import { useResource } from "../api.js";
-import { Command, LoadingOrError, Section } from "../components.js";
+import { html, useState } from "../vendor/preact-htm.js";
+import { usePagedList, useResource } from "../api.js";
+import { Command, LoadingOrError, OutdatedNotice, PauseButton, Section } from "../components.js";
 import { asSentence, capitalize, formatCount, formatNumber } from "../format.js";
 import { BlockList, TransactionList } from "../lists.js";
 import { useLive, useThrottled } from "../live.js";
+import { useSteady } from "../steady.js";
 import { Uses } from "../uses.js";
 import {
   CERTIFICATE_LEGEND,
@@ -15,6 +16,7 @@ import {
   SEATS_MAX,
   Seat,
   ValidatorTable,
+  blocksOfEpoch,
   chamberMembers,
   describeAbsence,
   describeQuorum,
@@ -47,15 +49,14 @@ function Overview() {
     ? "/v1/mempool/transactions"
     : `/v1/transactions?limit=${TRANSACTION_ROWS}`;
   const refreshKey = useThrottled(isStalled ? Math.floor(Date.now() / 1000) : blocks[0]?.height);
-  const { data: page, error } = useResource(transactionsPath, refreshKey);
+  const list = usePagedList(transactionsPath, refreshKey);
   const stats = useResource("/v1/stats", Math.floor(Date.now() / STATS_INTERVAL_MS)).data;
   // The button moves during a network's first payment, so its state is kept here.
   const payment = useTestPayment();
-  if (!network || !status || !page) return html`<${LoadingOrError} error=${error} />`;
+  if (!network || !status || !list.items) return html`<${LoadingOrError} error=${list.error} />`;
 
-  const transactions = page.items;
-  const isHistoryComplete = !page.next_cursor && !status.first_height;
-  const isNewNetwork = transactions.length === 0 && isHistoryComplete && !isStalled;
+  const isHistoryComplete = !list.loadMore && !status.first_height;
+  const isNewNetwork = list.items.length === 0 && isHistoryComplete && !isStalled;
   const height = blocks[0]?.height ?? 0;
   const { title, lead } = headline({ network, status, isNewNetwork, height });
   const offersTestPayment = status.dev && !isNewNetwork && !isStalled;
@@ -64,7 +65,7 @@ function Overview() {
     <${Validators} network=${network} blocks=${blocks} />
   </div>`;
   const activity = html`<${RecentActivity}
-    transactions=${transactions}
+    list=${list}
     blocks=${blocks}
     network=${network}
     isStalled=${isStalled}
@@ -193,7 +194,8 @@ function Sparkline({ values, label }) {
 
 // --- Validators ----------------------------------------------------------------------------------
 
-function Validators({ network, blocks }) {
+function Validators({ network, blocks: recentBlocks }) {
+  const blocks = blocksOfEpoch(recentBlocks, network.epoch);
   const chambers = CHAMBERS.filter((chamber) => network.quorum[chamber].total > 0);
   const legend = `Last ${blocks.length} blocks (${PARTICIPATION_LEGEND})`;
   const renderChamber = (chamber) =>
@@ -248,46 +250,27 @@ function ValidatorTile({ validator, isLeader, blocks }) {
 // --- Recent transactions and blocks --------------------------------------------------------------
 
 /** Two columns: the transactions, and beside them the validators and the blocks that they signed. */
-function RecentActivity({ transactions, blocks, network, isStalled }) {
-  const [isPaused, setPaused] = useState(false);
+function RecentActivity({ list, blocks, network, isStalled }) {
+  const transactions = list.items;
+  const latestBlocks = useSteady(blocks.slice(0, BLOCK_ROWS), { isPaused: list.isPaused });
   const emptyText = isStalled ? "No transactions are pending." : "No recent transactions.";
-  const togglePause = () => setPaused(!isPaused);
   return html`<div class="lists">
     <section class="section">
       <header>
         <h2>${isStalled ? "Pending transactions" : "Latest transactions"}</h2>
-        <button class="button quiet" type="button" aria-pressed=${isPaused} onClick=${togglePause}>
-          ${isPaused ? "Resume" : "Pause"}
-        </button>
+        <${PauseButton} list=${list} />
       </header>
-      <${Pausable} isPaused=${isPaused}>
-        <${TransactionList} transactions=${transactions.slice(0, TRANSACTION_ROWS)} />
-        ${transactions.length === 0 && html`<p>${emptyText}</p>`}
-        ${transactions.length > TRANSACTION_ROWS && html`<p>More transactions are pending.</p>`}
-      <//>
+      <${TransactionList} transactions=${transactions.slice(0, TRANSACTION_ROWS)} />
+      ${transactions.length === 0 && html`<p>${emptyText}</p>`}
+      ${transactions.length > TRANSACTION_ROWS && html`<p>More transactions are pending.</p>`}
+      ${!isStalled && html`<${OutdatedNotice} list=${list} />`}
     </section>
     <div>
       <${Validators} network=${network} blocks=${blocks} />
       <${Section} title="Latest blocks" note=${CERTIFICATE_LEGEND}>
-        <${Pausable} isPaused=${isPaused}>
-          <${BlockList} blocks=${blocks.slice(0, BLOCK_ROWS)} validators=${network.validators} />
-        <//>
+        <${BlockList} blocks=${latestBlocks} network=${network} />
       <//>
     </div>
-  </div>`;
-}
-
-/**
- * Stops updating its content while it is paused or hovered, so that rows do not move while the user
- * reads or clicks them. Hovering begins when the pointer moves: browsers also send `mouseenter` if
- * the content appears under a resting pointer, as after the first test payment.
- */
-function Pausable({ isPaused, children }) {
-  const [isInUse, setInUse] = useState(false);
-  const displayed = useRef(children);
-  if (!isPaused && !isInUse) displayed.current = children;
-  return html`<div onMouseMove=${() => setInUse(true)} onMouseLeave=${() => setInUse(false)}>
-    ${displayed.current}
   </div>`;
 }
 
