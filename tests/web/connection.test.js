@@ -1,8 +1,8 @@
 // Tests that the explorer works behind a proxy, and never shows old data without saying so.
 import assert from "node:assert/strict";
-import { execFileSync, spawn } from "node:child_process";
+import { spawn } from "node:child_process";
+import { createHash } from "node:crypto";
 import { once } from "node:events";
-import { dirname, join } from "node:path";
 import { after, test } from "node:test";
 import { Client, newKey } from "../../clients/js/mbi.js";
 import {
@@ -15,6 +15,7 @@ import {
   pageErrors,
   waitForText,
 } from "./browser.js";
+import { findFreePort } from "./localnet.js";
 import { badGateway, startProxy } from "./proxy.js";
 
 after(closeBrowser);
@@ -26,9 +27,7 @@ async function pay(url, [sender, recipient], amount) {
 
 /** Start a network of one validator. Networks with the same seed have the same chain id. */
 async function startNetwork(context, seed) {
-  const findPort = "from tests.cluster.cluster import free_port; print(free_port(1))";
-  const python = join(dirname(process.env.MBI), "python");
-  const port = execFileSync(python, ["-c", findPort], { cwd: "../..", encoding: "utf8" }).trim();
+  const port = findFreePort(1);
   const options = ["--validators", "1", "--observers", "0", "--port", port, "--seed", seed];
   const child = spawn(process.env.MBI, ["--json", "dev", "--empty", ...options]);
   context.after(() => child.kill() && once(child, "exit"));
@@ -135,6 +134,32 @@ test("a page drops the old chain when the node serves a reset or different one",
     await page.getByRole("link", { name: "Overview" }).click();
     await notice.waitFor({ state: "detached" });
   }
+  await page.close();
+});
+
+test("neither a verdict nor the rows behind Back outlive their chain", async (context) => {
+  const [first, reset] = await Promise.all(["same", "same"].map((seed) => startNetwork(context, seed)));
+  const document = createHash("sha256").update("degree").digest("hex");
+  const issuer = first.accounts.find(({ name }) => name === "issuer");
+  const attestation = { type: "attest_document", organisation: "issuer", document, until_ms: null };
+  await new Client(first.url).send(await newKey(issuer.private_key), issuer.address, [attestation]);
+  await pay(first.url, first.accounts, "7700");
+  // The page then has no block in common with the new chain, and may not ask for one on /verify.
+  const { height } = await new Client(first.url).request("/v1/status");
+  for (let count = 0; count < height + 50; count += 1) await pay(reset.url, reset.accounts, "1");
+
+  const proxy = await startProxy(context, first.url);
+  const page = await openPage(`${proxy.url}/transactions`);
+  await waitForText(page, /77\.00/);
+  await page.getByRole("button", { name: "Pause" }).click();
+  await page.getByRole("link", { name: "Verify" }).click();
+  const file = { name: "a.txt", mimeType: "text/plain", buffer: Buffer.from("degree") };
+  await page.locator("#file").setInputFiles(file);
+  await waitForText(page, /Valid: attested/);
+  proxy.target = reset.url;
+  await page.getByText("Valid: attested").waitFor({ state: "detached" });
+  await page.goBack();
+  assert.doesNotMatch(await waitForText(page, /Newest first/), /77\.00/);
   await page.close();
 });
 

@@ -1,4 +1,5 @@
-// Tests the /verify page in Chromium: every verdict, and nodes that try to hide a revocation.
+// Tests the checks of files in Chromium: every verdict of the /verify page, nodes that try to hide
+// a revocation, and that a verdict on that page or on a title's page belongs to its file.
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { createHash } from "node:crypto";
@@ -91,6 +92,12 @@ test("every attester has its own verdict, and an ended licence is shown", async 
   const warned = page.locator("#result li", { hasText: "licence has ended" });
   assert.deepEqual(await warned.locator("h3").allTextContents(), ["Valid: attested by Bank Two"]);
   await assertAccessible(page);
+
+  await page.clock.setFixedTime(untilMs - 1);
+  await verdicts(page, "degree");
+  assert.ok((await verdicts(page, "withdrawn")).includes("Valid: attested by Bank One"));
+  await page.clock.setFixedTime(untilMs + 1);
+  await page.getByRole("heading", { name: "Expired: was attested by Bank One" }).waitFor();
   await page.close();
   const licence = ["--holder", "com-2", "--licence-class", "membership", "--until", "365d"];
   send("gov-1-admin", "grant_licence", ...licence);
@@ -140,6 +147,86 @@ test("a node that is not ready gives no verdict", async () => {
   await assertNoVerdict(/not ready: catching up/, (page) =>
     page.route("**/v1/status", (route) => route.fulfill({ json })),
   );
+});
+
+const TITLE = "gov-2/LAND:DEED-1";
+const fileOf = (name, content) => ({ name, mimeType: "text/plain", buffer: Buffer.from(content) });
+
+/** Runs in the page. It makes slow.txt wait for `finishReading`, and locked.txt unreadable. */
+function disturbReading() {
+  const read = Blob.prototype.arrayBuffer;
+  Blob.prototype.arrayBuffer = async function () {
+    if (this.name === "locked.txt") throw new DOMException("locked", "NotReadableError");
+    if (this.name === "slow.txt") await new Promise((resolve) => (window.finishReading = resolve));
+    return read.call(this);
+  };
+}
+
+/** Drop files with these names on the page's header, beside the place that is meant for them. */
+async function dropBeside(page, names) {
+  const dataTransfer = await page.evaluateHandle((fileNames) => {
+    const transfer = new DataTransfer();
+    transfer.setData("text/uri-list", "https://mail.example/forged.pdf");
+    for (const name of fileNames) transfer.items.add(new File(["degree"], name));
+    return transfer;
+  }, names);
+  await page.locator(".site-header").dispatchEvent("drop", { dataTransfer });
+}
+
+const deed = ["--register", "gov-2/LAND", "--reference", "DEED-1", "--document", hashOf("degree")];
+send("gov-2-admin", "register_title", ...deed, "--owners", "gov-2-admin\t1");
+
+const FILE_CHECKS = {
+  "/verify": { area: "#result", mismatch: "Unknown document" },
+  [`/asset/${TITLE}`]: { area: "aside [role=status]", mismatch: "is not the registered document" },
+};
+for (const [path, { area, mismatch }] of Object.entries(FILE_CHECKS)) {
+  test(`only the latest attempt has a verdict on ${path}`, async () => {
+    const page = await openPage(nodeUrl + path);
+    await page.evaluate(disturbReading);
+    const choose = (name, content) => page.locator("#file").setInputFiles(fileOf(name, content));
+    const shows = (text) => page.locator(area, { hasText: text }).waitFor();
+    const approval = page.locator("main .good");
+    const attempts = [
+      [() => choose("genuine.txt", "edited"), mismatch],
+      [() => choose("locked.txt", "degree"), /locked\.txt.*could not be read/s],
+      [() => dropBeside(page, []), "no file was dropped"],
+      [() => dropBeside(page, ["genuine.txt", "forged.txt"]), "several files were dropped"],
+      [() => choose("slow.txt", "degree"), /Checking/],
+    ];
+    for (const [attempt, outcome] of attempts) {
+      await choose("genuine.txt", "degree");
+      await approval.waitFor();
+      await shows("genuine.txt");
+      assert.equal(await page.locator("#file").inputValue(), "", "the file can be chosen again");
+      await page.locator("#file").setInputFiles([]); // A cancelled dialog.
+      assert.equal(await approval.count(), 1);
+      await attempt();
+      await shows(outcome);
+      assert.equal(await approval.count(), 0);
+    }
+
+    await choose("forged.txt", "forged");
+    await shows(mismatch);
+    await page.evaluate(() => window.finishReading());
+    // The same check in another page starts later, and has more to load.
+    const other = await openPage(nodeUrl + path);
+    await other.locator("#file").setInputFiles(fileOf("genuine.txt", "degree"));
+    await other.locator("main .good").waitFor();
+    assert.match(await page.locator(area).innerText(), /forged\.txt/);
+    assert.equal(await approval.count(), 0);
+    await Promise.all([page.close(), other.close()]);
+  });
+}
+
+test("a title's verdict ends when the title is removed from the register", async () => {
+  const page = await openPage(`${nodeUrl}/asset/${TITLE}`);
+  await page.locator("#file").setInputFiles(fileOf("deed.txt", "degree"));
+  await page.getByText("is the registered document").waitFor();
+  send("gov-2-admin", "burn", "--asset", TITLE, "--amount", "1");
+  await page.getByText("No longer in the register").waitFor();
+  assert.equal(await page.getByText("is the registered document").count(), 0);
+  await page.close();
 });
 
 test("attestations and revocations appear as sentences", async () => {

@@ -2,10 +2,10 @@
 // divisible assets such as money, registers such as a land register, and the titles in a register.
 // A title is one unique item, owned in shares. An encumbrance restricts its sale, and is either a
 // charge, which secures a debt, or a caveat, which records a dispute.
-import { html, useState } from "../vendor/preact-htm.js";
+import { html } from "../vendor/preact-htm.js";
 import { requestAll, usePagedList, useResource } from "../api.js";
 import { nowMs } from "../clock.js";
-import { hashFile, hex } from "../client/mbi.js";
+import { hex } from "../client/mbi.js";
 import {
   Account,
   AssetLink,
@@ -16,10 +16,12 @@ import {
   ListEnd,
   LoadingOrError,
   ProofSection,
+  Quote,
   Section,
   StatusLabel,
   Table,
 } from "../components.js";
+import { FileButton, useFileCheck } from "../file-check.js";
 import {
   REGISTER_CLASSES,
   capitalize,
@@ -81,7 +83,7 @@ export default function AssetPage({ id }) {
       </div>
       <aside>
         ${isTitle && html`<${TitleProof} id=${id} />`}
-        ${isTitle && html`<${DocumentCheck} registeredHash=${asset.document} />`}
+        ${isTitle && html`<${DocumentCheck} title=${asset} />`}
         ${!isTitle && asset.policy.holder_authorisation && html`<${SandboxLimits} asset=${asset} />`}
         <${Section} title="Details">
           <${Facts} rows=${isTitle ? titleFacts(asset) : assetFacts(asset, isRegister)} />
@@ -243,24 +245,28 @@ function TitleProof({ id }) {
 }
 
 /** Lets the user compare a local file with the hash of the title's registered document. */
-function DocumentCheck({ registeredHash }) {
-  const [result, setResult] = useState(null);
-  async function compare(event) {
-    const [file] = event.target.files;
-    if ((await hashFile(file)) === registeredHash) {
-      setResult({ tone: "good", text: "This is the registered document." });
-    } else {
-      setResult({ tone: "bad", text: `${file.name} is not the registered document.` });
-    }
-  }
+function DocumentCheck({ title }) {
+  // The hash is compared at each redraw, so that the verdict always fits the title on the page.
+  const { attempt, start } = useFileCheck((hash) => hash);
+  const verdict = attempt && describeComparison(attempt, title);
   return html`<${Section} title="Document">
     <p>Check whether your copy matches the registered document. The file is not uploaded.</p>
-    <p>
-      <label class="button" for="file">Compare a file</label>
-      <input class="visually-hidden" id="file" type="file" onChange=${compare} />
-    </p>
-    <p class=${result && `small state ${result.tone}`} role="status">${result?.text}</p>
+    <p><${FileButton} label="Compare a file" onChoose=${start} /></p>
+    <p class=${verdict && `small state ${verdict.tone}`} role="status"><span>${verdict?.text}</span></p>
   <//>`;
+}
+
+/** Return the `text` and the CSS class (`tone`) for an attempt of `useFileCheck`. */
+function describeComparison({ file, result: hash, refusal }, title) {
+  if (!file) return { tone: "", text: refusal };
+  const name = html`<${Quote} text=${file.name} />`;
+  if (refusal) return { tone: "", text: html`${name}: ${refusal}` };
+  if (!hash) return { tone: "", text: html`Checking ${name}…` };
+  if (hash !== title.document)
+    return { tone: "bad", text: html`${name} is not the registered document.` };
+  if (title.supply === "0")
+    return { tone: "", text: html`${name} was the document of this title, which has been removed.` };
+  return { tone: "good", text: html`${name} is the registered document.` };
 }
 
 /** The limits of the trial licence for an asset. Every asset on trial has authorised holders. */

@@ -1,19 +1,20 @@
 // The page on which anyone can check a document, such as a degree. It shows which organisations
 // have attested the file (declared it genuine), and whether their attestations are still valid.
-import { html, useRef, useState } from "../vendor/preact-htm.js";
+import { html, useEffect } from "../vendor/preact-htm.js";
 import { NODE_URL, useResource } from "../api.js";
 import { verifyDocument } from "../client/attestations.js";
 import { Client, hashFile } from "../client/mbi.js";
-import { BlockLink, Command, Expiry, Facts, Id, Section } from "../components.js";
+import { nowMs } from "../clock.js";
+import { BlockLink, Command, Expiry, Facts, Id, Quote, Section } from "../components.js";
+import { FileButton, useFileCheck } from "../file-check.js";
 import { asSentence, formatCount, formatDate, formatTime } from "../format.js";
 import { useLive } from "../live.js";
 
 const client = new Client(NODE_URL);
 const SAMPLE_PATH = "explorer/sample-certificate.txt";
 
-/** Hash a file in the browser, and verify the proofs of its attestations. */
-async function checkFile(file) {
-  const hash = await hashFile(file);
+/** Verify the proofs of the attestations of the file with this hash. */
+async function checkHash(hash) {
   const { chain_id: chainId, dev } = await client.request("/v1/status");
   // Verification starts from the network's initial validators. They are read from the first epoch,
   // because the genesis file can be too large to download.
@@ -23,32 +24,13 @@ async function checkFile(file) {
 }
 
 export default function VerifyPage() {
-  const [check, setCheck] = useState(null);
-  const latestFile = useRef(null);
+  const { attempt, start } = useFileCheck(checkHash);
+  // A verdict must not outlive its chain, so it is renewed if the chain may have changed unseen.
+  useEffect(() => {
+    if (attempt?.result) start([attempt.file]);
+  }, [useLive().gaps]);
 
-  async function start(file) {
-    if (!file) return;
-    latestFile.current = file;
-    setCheck({ fileName: file.name });
-    const outcome = await checkFile(file).then(
-      (result) => ({ result }),
-      (error) => ({ error }),
-    );
-    // A slow check of an earlier file must not replace the result for the current one.
-    if (latestFile.current === file) setCheck({ fileName: file.name, ...outcome });
-  }
-
-  function onDrop(event) {
-    event.preventDefault();
-    start(event.dataTransfer.files[0]);
-  }
-
-  function onChange({ target: input }) {
-    start(input.files[0]);
-    input.value = ""; // Otherwise choosing the same file again would not repeat the check.
-  }
-
-  return html`<div onDragOver=${(event) => event.preventDefault()} onDrop=${onDrop}>
+  return html`<div>
     <h1>Verify a document</h1>
     <p class="lead">
       Find out who has attested a degree or a certificate, and whether it is still valid.
@@ -57,14 +39,13 @@ export default function VerifyPage() {
       <div>
         <div class="drop-zone">
           <p>Drop the file here. It stays on your device; only its hash is sent.</p>
-          <label class="button primary" for="file">Choose a file</label>
-          <input class="visually-hidden" id="file" type="file" onChange=${onChange} />
+          <${FileButton} label="Choose a file" onChoose=${start} isPrimary />
         </div>
         <${SampleOffer} />
-        <div id="result" role="status">${check && html`<${Outcome} ...${check} />`}</div>
+        <div id="result" role="status">${attempt && html`<${Outcome} ...${attempt} />`}</div>
       </div>
       <aside>
-        ${check?.result && html`<${ProofDetails} ...${check.result} />`}
+        ${attempt?.result && html`<${ProofDetails} ...${attempt.result} />`}
         <${TrustNote} />
       </aside>
     </div>
@@ -74,7 +55,8 @@ export default function VerifyPage() {
 /** Return whether any organisation has attested the file at a path of this node. */
 async function isAttested(path) {
   // This uses proofs, because a members-only proxy lets strangers read nothing else.
-  const { attestations } = await checkFile(await (await fetch(path)).blob());
+  const file = await (await fetch(path)).blob();
+  const { attestations } = await checkHash(await hashFile(file));
   return attestations.length > 0;
 }
 
@@ -89,12 +71,12 @@ function SampleOffer() {
   </p>`;
 }
 
-function Outcome({ fileName, result, error }) {
+function Outcome({ file, result, error, refusal }) {
   let content = html`<p>Checking the proofs…</p>`;
-  if (error) {
+  if (error || refusal) {
     content = html`
       <h3 class="verdict">No verdict</h3>
-      <p>${asSentence(error.message)} Try again, or use another node.</p>`;
+      <p>${refusal ?? `${asSentence(error.message)} Try again, or use another node.`}</p>`;
   } else if (result?.attestations.length === 0) {
     content = html`
       <h3 class="verdict bad">Unknown document</h3>
@@ -106,7 +88,7 @@ function Outcome({ fileName, result, error }) {
     // Revoked and expired attestations come first, so that valid attestations from unrelated
     // organisations cannot push a warning out of sight.
     const attestations = ["revoked", "expired", "valid"].flatMap((status) =>
-      result.attestations.filter((attestation) => attestation.status === status),
+      result.attestations.map(withCurrentStatus).filter((attestation) => attestation.status === status),
     );
     // Preact reserves the property `key`, so an attestation's key is passed as `stateKey`.
     content = html`
@@ -118,7 +100,15 @@ function Outcome({ fileName, result, error }) {
         ${attestations.map((each) => html`<${Attestation} ...${each} stateKey=${each.key} />`)}
       </ul>`;
   }
+  const fileName = file && html`<${Quote} text=${file.name} />`;
   return html`<${Section} title="Result" note=${fileName}>${content}<//>`;
+}
+
+/** An attestation can expire while the page is open. */
+function withCurrentStatus(attestation) {
+  const { status, untilMs } = attestation;
+  const hasExpired = status === "valid" && untilMs !== null && untilMs <= nowMs();
+  return hasExpired ? { ...attestation, status: "expired" } : attestation;
 }
 
 /** The heading for each attestation status. The attesting organisation's name is appended to it. */
