@@ -213,11 +213,14 @@ const EXPLORERS = { ...PROXIES, "behind a bare proxy_pass": plainUrl };
 for (const [place, url] of Object.entries(EXPLORERS)) {
   test(`the explorer pays and shows the payment ${place}`, async () => {
     const page = await openPage(`${url}/`, BROWSER_OPTIONS);
+    const submission = page.waitForResponse((response) => /\/v1\/transactions\?wait/.test(response.url()));
     await page.getByRole("button", { name: "Send a test payment" }).click();
+    const { id } = await (await submission).json();
     await page.getByText("The payment is final.", { exact: true }).waitFor();
-    await page.getByRole("link", { name: "paid", exact: true }).first().click();
+    await page.locator(`.transactions a[href="tx/${id}"]`).click();
     await page.getByText("Final", { exact: true }).waitFor();
-    assert.ok(page.url().startsWith(`${url}/tx/`), page.url());
+    assert.equal(page.url(), `${url}/tx/${id}`);
+    assert.match(await page.locator("main").innerText(), /A test payment/);
     await page.goto(`${url}/asset/issuer/MYR`);
     await page.getByRole("heading", { name: /MYR|Ringgit/ }).first().waitFor();
     await page.close();
