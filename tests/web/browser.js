@@ -52,6 +52,34 @@ export async function waitForText(page, pattern) {
   return (await main.innerText()).replace(/\s+/g, " ");
 }
 
+/** The width of A4 with margins of 15 mm, in CSS pixels. */
+const PAPER_WIDTH = 680;
+
+/** Runs in the page, and returns the elements that are clipped, or too pale for white paper. */
+function findUnprintable() {
+  function isUnprintable(element) {
+    const { color, overflow } = getComputedStyle(element);
+    const isCut =
+      overflow !== "visible" &&
+      (element.scrollWidth > element.clientWidth + 1 || element.scrollHeight > element.clientHeight + 1);
+    const isPale = color.match(/\d+/g).slice(0, 3).every((channel) => channel > 128);
+    return isCut || isPale || element.getBoundingClientRect().right > innerWidth + 1;
+  }
+  return [...document.body.querySelectorAll(":not(.visually-hidden, .stacking thead, .statement thead, thead *)")]
+    .filter((element) => element.checkVisibility() && isUnprintable(element))
+    .map((element) => element.outerHTML.slice(0, 100));
+}
+
+/** Switch a page to print in the dark theme, and assert that it is legible and complete on A4. */
+export async function assertPrintable(page) {
+  await page.emulateMedia({ media: "print", colorScheme: "dark", reducedMotion: "reduce" });
+  // The explorer has another layout above 704 pixels, which narrower margins reach.
+  for (const width of [PAPER_WIDTH + 38, PAPER_WIDTH]) {
+    await page.setViewportSize({ width, height: 1000 });
+    assert.deepEqual(await page.evaluate(findUnprintable), [], `${page.url()} at ${width} pixels`);
+  }
+}
+
 /**
  * Assert that the page passes the axe accessibility checks and does not scroll sideways, both on a
  * phone in dark mode and on a desktop in light mode.

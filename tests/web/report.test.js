@@ -6,7 +6,7 @@ import { readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { after, test } from "node:test";
 import { pathToFileURL } from "node:url";
-import { closeBrowser, keyDirectory, nodeUrl, openPage, pageErrors } from "./browser.js";
+import { assertPrintable, closeBrowser, keyDirectory, nodeUrl, openPage, pageErrors } from "./browser.js";
 
 after(closeBrowser);
 
@@ -30,7 +30,8 @@ async function interruptedReport() {
 function recordChartLabels() {
   window.chartLabels = [];
   CanvasRenderingContext2D.prototype.fillText = function (text) {
-    window.chartLabels.push({ text, isOnTimeAxis: this.textBaseline === "top" });
+    const { canvas, fillStyle: color, textBaseline } = this;
+    window.chartLabels.push({ text, canvas, color, isOnTimeAxis: textBaseline === "top" });
   };
 }
 
@@ -47,6 +48,14 @@ test("the report of an interrupted run gives its figures, and says what was not 
   const ticks = labels.filter(({ text, isOnTimeAxis }) => isOnTimeAxis && /^\d/.test(text));
   assert.ok(ticks.length > 0);
   for (const { text } of ticks) assert.match(text, /^\d+$/);
+
+  await page.emulateMedia({ colorScheme: "dark" });
+  await page.reload();
+  await assertPrintable(page);
+  const printedColors = await page.evaluate(() =>
+    window.chartLabels.filter(({ canvas }) => canvas.checkVisibility()).map(({ color }) => color),
+  );
+  assert.equal(printedColors[0], "#5a626e", "the axes have the light theme's grey");
   assert.deepEqual(pageErrors, []);
   await page.close();
 });
