@@ -29,6 +29,8 @@ jobs:
           python-version: ${{ matrix.python }}
       # The steps that need a browser, a container or another program run on one version only.
       - if: matrix.python == '3.12'
+        run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends webkit2gtk-driver xvfb xauth
+      - if: matrix.python == '3.12'
         run: .ci/run --no-skips --one-python
         env:
           PYTHON: ${{ steps.python.outputs.python-path }}
