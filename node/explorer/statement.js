@@ -56,6 +56,9 @@ export function Statement({ address, height, balances, status }) {
     : html`<${Lines} lines=${list.items ?? []} namesAssets=${filters.asset === ALL_ASSETS} />`;
   const isEmpty = list.items?.length === 0 && !list.loadMore;
   const emptyText = filters.month ? "Nothing was found in this month." : "Nothing was found.";
+  // Later blocks can change a month that has ended only by ending one of its settlements.
+  const hasMonthEnded = period !== ALL_DATES && list.firstPage?.is_partial === false;
+  if (hasMonthEnded && list.items.every((line) => line.outcome !== "open")) list.refresh = null;
   const content = html`
     <p>
       <b class="asset">${assetLabel}</b>. Period: ${period?.label}. Time zone: ${TIME_ZONE}.${" "}
@@ -177,7 +180,7 @@ function Select({ label, options, value, onSelect }) {
 function Totals({ page }) {
   const opening = formatAmount(page.opening_balance, page.decimals);
   const closing = formatAmount(page.closing_balance, page.decimals);
-  const note = page.is_partial ? " so far" : "";
+  const note = page.is_partial ? ` so far, at block ${formatNumber(page.to_height)}` : "";
   const began = page.chain_began_ms;
   let when = began ? ` when this chain began (${formatDateTime(began)})` : "";
   if (page.omits_pruned_blocks) when = ` before block ${formatNumber(page.from_height)}`;

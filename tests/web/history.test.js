@@ -55,6 +55,17 @@ test("an old month can be chosen, and its statement names its asset, period and 
   }
 });
 
+test("the whole statement of a past month is not said to lack later blocks", async () => {
+  const page = await openPage(`${url}/account/${alice.address}?month=${YEAR}-01`);
+  await page.getByRole("button", { name: "Show earlier" }).click();
+  await page.locator(".statement .row-link").nth(20).waitFor();
+  const { height } = await pay(1);
+  const hasReached = (wanted) => document.querySelector(".figures").innerText.match(/block (\d+)/)[1] >= wanted;
+  await page.waitForFunction(hasReached, height);
+  assert.doesNotMatch(await page.locator("main").innerText(), /does not include/);
+  await page.close();
+});
+
 test("a transaction has its date after a restart, and no stage that the node forgot", async () => {
   mbi("localnet", "stop");
   mbi("localnet", "start");

@@ -37,7 +37,7 @@ test("each payment of one transaction is a line with its own counterparty", asyn
   await rows.nth(2).waitFor();
   assert.match((await rows.allInnerTexts()).join(), /^[^−]*dave\s+−33.00[^−]*carol\s+−22.00[^−]*bob/);
   await page.getByLabel("Period").selectOption({ index: 1 });
-  await page.getByText(/Opening balance [\d,.]+( when this chain began .+)?, closing balance [\d,.]+ so far/).waitFor();
+  await page.getByText(/Opening balance [\d,.]+( when this chain began .+)?, closing balance [\d,.]+ so far, at block \d/).waitFor();
   await page.getByLabel("Asset").selectOption("");
   await page.getByText(/Opening balance/).waitFor({ state: "detached" });
   await page.getByText(/more lines may follow/).waitFor();
