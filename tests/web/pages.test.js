@@ -126,6 +126,10 @@ test("paper has dates and whole ids, and says that a list is incomplete", async 
   assert.ok((await waitForText(page, /in its block/)).includes(payment.id));
   await page.goto(`${url}/block/${height}`);
   await page.getByText("State root").waitFor();
+  await page.setViewportSize({ width: 718, height: 1000 });
+  await page.goto(`${url}/problems`);
+  const code = page.getByRole("link", { name: "transfer_limit_exceeded" });
+  assert.equal(await code.evaluate((link) => link.getClientRects().length), 1, "a code is not broken");
   await page.close();
   assert.deepEqual(pageErrors, []);
 });
