@@ -113,6 +113,17 @@ test("Back restores the loaded pages and the place, and says in view that they a
   await page.close();
 });
 
+test("Back opens the routes of the API reference again", async () => {
+  const page = await openPage(`${nodeUrl}/developers`);
+  await page.locator(".route summary").first().click();
+  await page.locator(".route .command").waitFor();
+  await page.getByRole("link", { name: "Orders", exact: true }).click();
+  await waitForText(page, /Every order is public/);
+  await page.goBack();
+  await page.locator(".route .command").waitFor();
+  await page.close();
+});
+
 test("a statement's filters survive Back, the skip link and a reload", async () => {
   const page = await openPage(`${nodeUrl}/account/${alice.address}`);
   await page.getByLabel("Asset").selectOption({ label: "All assets" });

@@ -4,6 +4,7 @@ import { NODE_URL, request, useResource } from "../api.js";
 import { Account, CodeBlock, Command, Facts, Id, LoadingOrError, Section } from "../components.js";
 import { useLive } from "../live.js";
 import { SNIPPETS } from "../snippets.js";
+import { useVisitState } from "../visit.js";
 
 /** The URL of the first node that `mbi dev` starts. */
 const LOCAL_NETWORK_URL = "http://127.0.0.1:26101";
@@ -149,8 +150,8 @@ function Faucet() {
 
 /** One route. Its details are rendered only while it is open, because they are large. */
 function Route({ route, schemas }) {
-  const [isOpen, setOpen] = useState(false);
-  return html`<details onToggle=${(event) => setOpen(event.target.open)}>
+  const [isOpen, setOpen] = useVisitState(route.operationId, false);
+  return html`<details open=${isOpen} onToggle=${(event) => setOpen(event.target.open)}>
     <summary>
       <span class="id">${route.method.toUpperCase()} ${route.path}</span>${" "}
       <span class="muted">${plainText(route.summary)}</span>
