@@ -7,8 +7,8 @@ the stage.
 In an *open loop*, requests follow a fixed schedule regardless of how the network responds. Latency
 is measured from the scheduled time, when the request is *due*, even if the load generator sends it
 late. A slow network therefore cannot hide its delays by slowing down the generator (an error known
-as coordinated omission). In a *closed loop*, the generator keeps a fixed number of transactions in
-flight.
+as coordinated omission). If the generator falls too far behind, it leaves the rest *unsent*. In a
+*closed loop*, the generator keeps a fixed number of transactions in flight.
 
 Requests are spread over all nodes that respond. The generator learns the outcomes from the
 blocks that :mod:`mbi.bench.reader` delivers.
@@ -30,7 +30,16 @@ from msgspec import Struct
 
 from ledger.values import format_address
 from mbi.bench.http import RETRY_DELAY_S, HttpConnection, HttpResponse
-from mbi.bench.load import CONNECTIONS_PER_NODE, PAYMENTS_PER_READ, WORKLOADS, Load, Plan, Stage
+from mbi.bench.load import (
+    CONNECTIONS_PER_NODE,
+    LATENCY_LIMIT_S,
+    PAYMENTS_PER_READ,
+    VALIDITY_S,
+    WORKLOADS,
+    Load,
+    Plan,
+    Stage,
+)
 from mbi.bench.reader import BlockIds, BlockReader
 from mbi.bench.recording import BlockWait, Recording, percentiles
 from mbi.bench.target import Target
@@ -45,6 +54,11 @@ HEALTH_TIMEOUT_S: Final = 3.0
 """A node that takes longer than this to report its status gets no load until it recovers."""
 OUTAGE_S_MAX: Final = 15.0
 """If no node responds for this long, the run is aborted, because nothing can be measured."""
+OVERTIME_S_MAX: Final = 5.0
+"""A fixed rate sends nothing later than this after its duration."""
+SCHEDULE_LAG_S_MAX: Final = VALIDITY_S / 2
+"""A fixed rate stops once it is this far behind its schedule, before its transactions expire. The
+other half of their validity allows for a late start of the stage."""
 STALL_S: Final = 2.0
 """If no transaction is finalized for this long, the benchmark checks whether any are pending."""
 DRAIN_TIMEOUT_S: Final = 30.0
@@ -137,6 +151,8 @@ class Generator:
         self._numbers = range(load.sent, load.sent + stage.transactions)
         self._numbers_by_id = {load.ids[number]: number for number in self._numbers}
         self._next_number = load.sent
+        self._has_given_up = False
+        """Whether a fixed rate has fallen so far behind that it sends nothing more."""
         self._in_flight: dict[int, _Submission] = {}
         """The submission of each transaction, as long as its outcome is awaited."""
         self._has_room = asyncio.Event()
@@ -179,12 +195,31 @@ class Generator:
         finally:
             for url in self._target.urls:
                 self._close_connections(url)
+            self._record_unsent()
             self.recording.reader_lag_s = percentiles(self._reader.lags_s)["p90"] or 0.0
             self.recording.usage = (usage_before, await sample_usage(self._target))
 
     def _end_load_at(self, time_s: float) -> None:
         self.recording.load_s = min(self.recording.load_s, time_s)
         self._has_room.set()
+
+    def _record_unsent(self) -> None:
+        """Record when the transactions that a fixed rate did not send were due."""
+        stage = self._stage
+        if not stage.is_fixed_rate:
+            return
+        # A transaction is due together with the first one of its request.
+        unsent_due_s = [
+            stage.due_s(index - index % stage.request_size)
+            for index, number in enumerate(self._numbers)
+            if number not in self.recording.due_s
+        ]
+        load_s = self.recording.load_s
+        if self._has_given_up:
+            self.recording.unsent_due_s = unsent_due_s
+        elif unsent_due_s and unsent_due_s[0] < load_s - LATENCY_LIMIT_S:
+            # The run was interrupted or aborted while it was behind.
+            self.recording.unsent_due_s = [due_s for due_s in unsent_due_s if due_s < load_s]
 
     async def _supervise(self, on_tick: Callable[[], bool]) -> None:
         """Call ``on_tick`` until it returns False, and abort the stage if all nodes are down."""
@@ -243,11 +278,21 @@ class Generator:
             due_s = self._stage.due_s(numbers.start - self._numbers.start)
             if due_s > self.elapsed_s:
                 await asyncio.sleep(due_s - self.elapsed_s)
+            if self._stage.is_fixed_rate and self._give_up_if_late(due_s):
+                return range(0)
         self.recording.due_s.update(dict.fromkeys(numbers, due_s))
         self.recording.last_sent_s = self.elapsed_s
         self.recording.sent_s.update(dict.fromkeys(numbers, self.recording.last_sent_s))
         self._load.sent = max(self._load.sent, stop)
         return numbers
+
+    def _give_up_if_late(self, due_s: float) -> bool:
+        """End the load if a request with this due time is too late. Return whether it has ended."""
+        deadline_s = min(due_s + SCHEDULE_LAG_S_MAX, self._stage.duration_s + OVERTIME_S_MAX)
+        if self.elapsed_s > deadline_s:
+            self._has_given_up = True
+            self._end_load_at(math.floor(self.elapsed_s))
+        return self._has_given_up
 
     async def _wait_for_room(self, concurrency: int) -> bool:
         """Wait until a closed loop may send another request. Return False if it has ended."""

@@ -6,6 +6,7 @@ A *stage* is a period of uninterrupted load. Its statistics are computed for a c
   and had *succeeded*, divided by the period's full length. The length includes any stalls.
 * Latency is the time from when a transaction was *due* (scheduled to be sent) until it was seen in
   a finalized block. The statistics cover the successful transactions that were due in the period.
+  They are withheld if any of those was never sent, because it would have waited longest.
 
 Both kinds of load, a fixed rate and a fixed number in flight, are counted in this way.
 """
@@ -70,6 +71,8 @@ class Recording:
     """Time at which each sent transaction was due."""
     sent_s: dict[int, float] = field(default_factory=dict)
     """Time at which each transaction was actually sent, which is later if it had no connection."""
+    unsent_due_s: list[float] = field(default_factory=list)
+    """Time at which each transaction was due that a fixed rate left out, because it fell behind."""
     succeeded_s: dict[int, float] = field(default_factory=dict)
     """Time at which each successful transaction was seen in a finalized block."""
     failed: dict[int, str] = field(default_factory=dict)
@@ -154,7 +157,8 @@ class Recording:
         stage = self.stage
         if stage.concurrency is None:
             # A request that finds a free connection is sent before the load ends.
-            could_send_more = self.last_sent_s > self.load_s + SENDING_LAG_S_MAX
+            has_sent_late = self.last_sent_s > self.load_s + SENDING_LAG_S_MAX
+            could_send_more = has_sent_late or bool(self.unsent_due_s)
         elif self.read_latencies_ms:
             could_send_more = True  # Reads occupy the connections, whatever the number in flight.
         else:
@@ -162,11 +166,11 @@ class Recording:
             could_send_more = stage.concurrency // stage.request_size > connection_count
         requests = len(self.due_s) // stage.request_size
         requests += sum(map(len, self.read_latencies_ms.values()))
-        requests_per_s = per_second(requests, max(self.load_s, self.last_sent_s))
+        requests_per_s = per_second(requests, self.sending_s)
         if not could_send_more or requests_per_s < CONNECTIONS_BUSY * self.requests_per_s_max:
             return False
         # Judge the nodes without the time for which the transactions waited for a connection.
-        as_sent = replace(self, due_s=self.sent_s, load_s=max(self.load_s, self.last_sent_s))
+        as_sent = replace(self, due_s=self.sent_s, unsent_due_s=[], load_s=self.sending_s)
         return not self.stalls and as_sent.describe_overload() is None
 
     @property
@@ -174,6 +178,11 @@ class Recording:
         """Number of sent transactions that were neither rejected nor seen in a block."""
         known = self.succeeded_s.keys() | self.failed.keys() | self.rejected.keys()
         return len(self.due_s) - len(known)
+
+    @property
+    def sending_s(self) -> float:
+        """Time until the load had ended and the last transaction was sent."""
+        return max(self.load_s, self.last_sent_s)
 
     @property
     def busy_s(self) -> float:
@@ -214,19 +223,24 @@ class Recording:
         if rejected > REJECTED_SHARE_MAX * len(self.due_s):
             return f"the nodes rejected {rejected / len(self.due_s):.0%} of the load"
         limit_s = self.stage.latency_limit_s + max(self.round_trips_s, default=0.0)
-        median_ms = self.statistics(*self.window_s)["latency_ms"]["p50"]
+        # The unsent transactions could only have raised the median of the others.
+        sent_only = replace(self, unsent_due_s=[])
+        median_ms = sent_only.statistics(*self.window_s)["latency_ms"]["p50"]
         if median_ms is not None and median_ms > limit_s * 1000:
             return f"the median latency was above {limit_s:.3g} s"
         backlog_s = self.busy_s - self.load_s
         if self.stage.rate is not None and backlog_s > limit_s:
             return f"the last success was seen {backlog_s:.1f} s after the load should have ended"
+        if self.unsent_due_s:
+            return "the load generator fell too far behind its schedule to send the whole load"
         return None
 
     def statistics(self, start_s: float, end_s: float) -> dict[str, Any]:
         """Return the offered load, the throughput and the latency percentiles of a period."""
         due = [number for number, due_s in self.due_s.items() if start_s <= due_s < end_s]
         succeeded = sum(start_s <= seen_s < end_s for seen_s in self.succeeded_s.values())
-        return self._summarize(due, succeeded, end_s - start_s)
+        unsent = sum(start_s <= due_s < end_s for due_s in self.unsent_due_s)
+        return self._summarize(due, unsent, succeeded, end_s - start_s)
 
     def time_series(self) -> list[dict[str, Any]]:
         """Return the statistics of each whole second of the load."""
@@ -234,14 +248,20 @@ class Recording:
         for number, due_s in self.due_s.items():
             due[int(due_s)].append(number)
         succeeded = Counter(map(int, self.succeeded_s.values()))
-        seconds = range(int(self.load_s))
-        return [self._summarize(due[second], succeeded[second], length_s=1.0) for second in seconds]
+        unsent = Counter(map(int, self.unsent_due_s))
+        return [
+            self._summarize(due[second], unsent[second], succeeded[second], length_s=1.0)
+            for second in range(int(self.load_s))
+        ]
 
-    def _summarize(self, due: list[int], succeeded: int, length_s: float) -> dict[str, Any]:
+    def _summarize(
+        self, due: list[int], unsent: int, succeeded: int, length_s: float
+    ) -> dict[str, Any]:
         """Return the statistics of one period.
 
         Args:
-            due: The numbers of the transactions that were due in the period.
+            due: The numbers of the sent transactions that were due in the period.
+            unsent: How many further transactions were due in the period, but were never sent.
             succeeded: How many successful transactions were seen in the period.
             length_s: The length of the period.
         """
@@ -251,9 +271,9 @@ class Recording:
             if number in self.succeeded_s
         )
         return {
-            "offered_per_s": per_second(len(due), length_s),
+            "offered_per_s": per_second(len(due) + unsent, length_s),
             "throughput_per_s": per_second(succeeded, length_s),
-            "latency_ms": percentiles(latencies_ms),
+            "latency_ms": percentiles(() if unsent else latencies_ms),
             "failed": len(self.failed.keys() & due),
             "rejected": len(self.rejected.keys() & due),
         }

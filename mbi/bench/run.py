@@ -19,7 +19,7 @@ import uvloop
 
 from mbi.bench.funds import fund_accounts
 from mbi.bench.generator import Generator
-from mbi.bench.load import Load, Plan, Stage
+from mbi.bench.load import LATENCY_LIMIT_S, Load, Plan, Stage
 from mbi.bench.recording import Recording
 from mbi.bench.search import Search
 from mbi.bench.target import Target
@@ -131,6 +131,8 @@ class Benchmark:
             activity = f"{elapsed_s:.0f} s: {len(recording.succeeded_s):,} succeeded"
             if errors := len(recording.failed) + len(recording.rejected):
                 activity += f", {errors:,} failed or rejected"
+            if elapsed_s > recording.load_s + LATENCY_LIMIT_S:
+                activity += ", waiting for the backlog"
             self._progress.update(activity, min(1.0, elapsed_s / stage.duration_s))
             return not self.is_interrupted
 

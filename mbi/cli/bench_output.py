@@ -69,15 +69,19 @@ def print_summary(output: Output, result: dict[str, Any], report_path: Path | No
         "failed": sum(counts["failed"].values()),
         "rejected": sum(counts["rejected"].values()),
         "unknown": counts["unknown"],
+        "never sent": counts["unsent"],
     }
     throughput = f"{format_number(result['throughput_per_s'])} successful transactions per second"
     # If the run found the network's limit, its throughput is the network's capacity.
     throughput_label = "capacity" if result["capacity_per_s"] else "throughput"
     light_latency_ms = result["light_load_latency_ms"]
+    latency = _latency_text(result["latency_ms"])
+    if counts["unsent"] and not latency:
+        latency = "withheld; see the warning"
     summary = {
         "verdict": ": ".join(filter(None, (result["verdict"], result["reason"]))),
         throughput_label: throughput,
-        "latency": _latency_text(result["latency_ms"]),
+        "latency": latency,
         "latency at light load": light_latency_ms and _latency_text(light_latency_ms),
         "bottleneck": result["bottleneck"]["explanation"],
         "transactions": ", ".join(f"{total:,} {name}" for name, total in totals.items() if total),

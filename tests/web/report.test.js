@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { readFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { after, test } from "node:test";
 import { pathToFileURL } from "node:url";
@@ -35,8 +35,10 @@ function recordChartLabels() {
   };
 }
 
+const reportUrl = await interruptedReport();
+
 test("the report of an interrupted run gives its figures, and says what was not checked", async () => {
-  const page = await openPage(await interruptedReport());
+  const page = await openPage(reportUrl);
   assert.match(await page.locator("h1").innerText(), /^Partial result: .* per second$/);
   assert.match(await page.locator("#lead").innerText(), /interrupted/);
   const checks = await page.getByRole("row", { name: "Integrity checks" }).innerText();
@@ -58,4 +60,17 @@ test("the report of an interrupted run gives its figures, and says what was not 
   assert.equal(printedColors[0], "#5a626e", "the axes have the light theme's grey");
   assert.deepEqual(pageErrors, []);
   await page.close();
+});
+
+test("a report with unsent transactions withholds the latency, and draws none", async () => {
+  const file = new URL("unsent.html", reportUrl);
+  const changes = "result.transactions.unsent = 1234; result.latency_ms = {}; result.time_series.push(result.time_series[0]);";
+  const page = readFileSync(new URL(reportUrl), "utf8").replace("const { parameters,", `${changes} $&`);
+  writeFileSync(file, page);
+  const report = await openPage(file.href);
+  const text = await report.locator("body").innerText();
+  assert.match(text, /Median latency\s+withheld.*Throughput over time.*1,234 never sent/s);
+  assert.doesNotMatch(text, /Latency over time/);
+  assert.deepEqual(pageErrors, []);
+  await report.close();
 });

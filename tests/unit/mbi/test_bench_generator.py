@@ -1,4 +1,4 @@
-"""The benchmark's closed loop on nodes that fail, hang or are slow."""
+"""The benchmark's load generator on nodes that fail, hang or are slow."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import math
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from dataclasses import replace
 
 import msgpack
 import pytest
@@ -192,3 +193,61 @@ async def test_requests_leave_a_hanging_node_when_another_one_returns() -> None:
         await hanging.pass_checks()
         returning.is_down = False
         await until(lambda: len(returning.mempool) == IN_FLIGHT)
+
+
+async def run_open_loop(
+    stage: Stage, node: Node, clock_s: Callable[[], float], *, is_interrupted: bool = False
+) -> Recording:
+    """Run an open loop whose elapsed time is ``clock_s``."""
+    target = make_target("http://node")
+    load = Load(target, SEARCH, KEYS)
+    load.ids = load.wires = [number.to_bytes(2) for number in range(stage.transactions)]
+    with pytest.MonkeyPatch.context() as patch:
+        for module in ("generator", "reader", "usage"):
+            patch.setattr(f"mbi.bench.{module}.HttpConnection", lambda *_: Connection(node))
+        patch.setattr(Generator, "elapsed_s", property(lambda _: clock_s()))
+        patch.setattr("mbi.bench.generator.OUTAGE_S_MAX", math.inf)
+        for name in ("STALL_S", "DRAIN_TIMEOUT_S"):  # The node finalizes nothing.
+            patch.setattr(f"mbi.bench.generator.{name}", -1)
+        generator = Generator(target, SEARCH, load, stage, first_height=1)
+        await generator.run(lambda: not is_interrupted)
+    return generator.recording
+
+
+@pytest.mark.parametrize(
+    ("rate", "duration_s", "request_s", "sent", "load_s"),
+    [
+        pytest.param(20, 2, 0.25, 28, 2, id="5 s after the duration"),
+        pytest.param(10, 300, 0.5, 150, 75, id="60 s behind"),
+        pytest.param(10, 2, 0.15, 20, 2, id="less far behind"),
+    ],
+)
+async def test_a_fixed_rate_stops_when_it_is_too_late(
+    rate: int, duration_s: int, request_s: float, sent: int, load_s: int
+) -> None:
+    stage = Stage.open_loop(rate, duration_s, batch=1)
+    node = Node()
+    recording = await run_open_loop(stage, node, lambda: len(node.mempool) * request_s)
+    assert len(recording.due_s) == pytest.approx(sent, abs=1)
+    assert len(recording.due_s) + len(recording.unsent_due_s) == stage.transactions
+    assert recording.load_s == load_s
+    assert recording.statistics(*recording.window_s)["offered_per_s"] == rate
+
+
+@pytest.mark.parametrize(("interrupted_s", "has_unsent"), [(0.5, False), (30, True)])
+async def test_an_interrupted_run_has_unsent_transactions_only_if_it_was_behind(
+    interrupted_s: float, has_unsent: bool
+) -> None:
+    node = Node()
+    node.holds_submissions = True
+    stage = Stage.open_loop(10, 300, batch=1)
+    recording = await run_open_loop(stage, node, lambda: interrupted_s, is_interrupted=True)
+    assert bool(recording.unsent_due_s) is has_unsent
+    assert all(due_s < interrupted_s for due_s in recording.unsent_due_s)
+
+
+async def test_a_capacity_search_sends_its_light_load_however_late() -> None:
+    stage = replace(Stage.open_loop(10, 2, batch=1), is_probe=True)
+    node = Node()
+    recording = await run_open_loop(stage, node, lambda: len(node.mempool))
+    assert len(recording.due_s) == stage.transactions
