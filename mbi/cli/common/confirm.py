@@ -15,6 +15,7 @@ redirected to a file. With ``--yes``, the preview is still printed, so that it a
 
 from __future__ import annotations
 
+import os
 import re
 import sys
 from collections.abc import Iterable, Mapping
@@ -143,6 +144,20 @@ def confirm(question: str, *, yes: bool) -> None:
         )
     if answer.strip().lower() not in ("y", "yes"):
         raise Declined("you did not confirm, so nothing was done")
+
+
+def can_ask_passphrase() -> bool:
+    """Return whether a hidden prompt would read from a terminal, and never from piped input."""
+    if sys.stdin is not None and sys.stdin.isatty():
+        return True
+    if not sys.stderr.isatty():
+        return False
+    # `getpass` opens the terminal in this way, and would read stdin if that failed.
+    try:
+        os.close(os.open("/dev/tty", os.O_RDWR | os.O_NOCTTY))
+    except OSError:
+        return False
+    return True
 
 
 def _ask(prompt: str) -> str | None:

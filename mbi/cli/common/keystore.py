@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import re
-import sys
 from pathlib import Path
 from typing import Final
 
@@ -19,6 +18,7 @@ from ledger.crypto import SigningKey
 from ledger.errors import hide_secrets, quote_input
 from ledger.instruments.accounts import address_of
 from ledger.values import format_address
+from mbi.cli.common.confirm import can_ask_passphrase
 from mbi.errors import UsageError
 from mbi.sdk.keys import expand_home, reject_stale_key_directory
 from node.errors import KeyFileError
@@ -199,7 +199,7 @@ class KeyStore:
     def _read_passphrase(self, name: str, *, is_new: bool = False) -> bytes:
         if self._passphrase_file is not None:
             passphrase = read_passphrase_file(self._passphrase_file)
-        elif sys.stdin.isatty():
+        elif can_ask_passphrase():
             passphrase = click.prompt(
                 f"Passphrase for key {name}", hide_input=True, confirmation_prompt=is_new, err=True
             ).encode()

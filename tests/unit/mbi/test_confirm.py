@@ -9,7 +9,7 @@ import shlex
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager, redirect_stderr
+from contextlib import contextmanager, redirect_stderr, suppress
 from pathlib import Path
 
 import pytest
@@ -41,6 +41,54 @@ def test_only_yes_on_a_terminal_confirms(
         else:
             with pytest.raises(Declined):
                 confirm("Sign?", yes=False)
+    os.close(keyboard)
+
+
+TAKE_TERMINAL = "import fcntl, termios; fcntl.ioctl(2, termios.TIOCSCTTY, 0); "
+RUN_MBI = "import mbi.cli; mbi.cli.main()"
+PIPED_INPUT = b"ab" * 32 + b"\npiped passphrase\npiped passphrase\n"
+
+
+def import_key_in_pipe(terminal: int, program: str) -> subprocess.Popen[bytes]:
+    """Start a command that reads a key from a pipe, and needs a passphrase for it."""
+    command = [sys.executable, "-c", program, "keys", "import", "dana"]
+    process = subprocess.Popen(
+        command, stdin=subprocess.PIPE, stderr=terminal, start_new_session=True
+    )
+    assert process.stdin is not None
+    process.stdin.write(PIPED_INPUT)
+    process.stdin.close()
+    return process
+
+
+def test_a_pipe_asks_for_a_passphrase_on_the_terminal_without_echo() -> None:
+    keyboard, terminal = os.openpty()
+    process = import_key_in_pipe(terminal, TAKE_TERMINAL + RUN_MBI)
+    os.close(terminal)
+    shown = b""
+    for prompt in (b"Passphrase for key dana:", b"confirmation:"):
+        while prompt not in shown:
+            piece = os.read(keyboard, 1000)
+            assert piece, shown
+            shown += piece
+        os.write(keyboard, b"typed passphrase\n")
+    with suppress(OSError):  # Linux ends the output of a closed terminal with an error.
+        while piece := os.read(keyboard, 1000):
+            shown += piece
+    assert process.wait() == 0
+    os.close(keyboard)
+    assert b"typed" not in shown
+    Path("secret").touch(mode=0o600)
+    Path("secret").write_text("typed passphrase")
+    mbi("keys show dana --passphrase-file secret")
+
+
+def test_piped_input_is_no_passphrase_if_the_terminal_cannot_be_opened() -> None:
+    keyboard, terminal = os.openpty()
+    process = import_key_in_pipe(terminal, RUN_MBI)
+    assert b"cannot prompt" in os.read(keyboard, 1000)
+    assert process.wait() == 2
+    os.close(terminal)
     os.close(keyboard)
 
 
