@@ -386,8 +386,8 @@ def missing_database_error(path: Path, reason: str) -> OpenError:
     return OpenError(
         "store_missing",
         f"no database in {path}: {reason}. If no node has ever run on this chain with these keys, "
-        f"in any home, run `mbi node init --home {home}` with any member files. Otherwise, or if "
-        f"in doubt, {READ_RECOVERY_GUIDE}",
+        f"in any home, run `mbi node init --home {home} MEMBER.toml...` with the network's member "
+        f"files, if any. Otherwise, or if in doubt, {READ_RECOVERY_GUIDE}",
     )
 
 

@@ -38,6 +38,7 @@ from __future__ import annotations
 import errno
 import os
 import secrets
+import shlex
 from contextlib import closing, contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Annotated, Final
@@ -150,6 +151,10 @@ class SignerSession:
 
 # --- Creating and opening the database ------------------------------------------------------------
 
+_REPLACEMENT_ADVICE: Final = (
+    "To replace the database, stop the node and move the directory elsewhere, without deleting it"
+)
+
 
 def create_database(
     path: Path,
@@ -177,7 +182,12 @@ def create_database(
             or a marker exists and ``rejoin`` is false. No data was changed.
         WriteError: A write failed.
     """
-    require_no_database(path)
+    # Whoever repeats `init` has usually forgotten the member files, and needs no other database.
+    peers_advice = (
+        f"To add member files, run `mbi node peers --home {shlex.quote(str(path.parent))} "
+        f"MEMBER.toml...`. To replace the database instead, {READ_RECOVERY_GUIDE}"
+    )
+    require_no_database(path, _REPLACEMENT_ADVICE if rejoin else peers_advice)
     if path_exists(marker_path) and not rejoin:
         raise OpenError(
             "marker_exists",
@@ -227,15 +237,17 @@ def staged_database(
             write_marker(marker_path, identity, sync_directory=True)
 
 
-def require_no_database(path: Path) -> None:
-    """Raise OpenError unless a finished database can be renamed to ``path``."""
+def require_no_database(path: Path, advice: str = _REPLACEMENT_ADVICE) -> None:
+    """Raise OpenError unless a finished database can be renamed to ``path``.
+
+    ``advice`` ends the message if a database exists.
+    """
     if not path_exists(path):
         return
     if not path.is_dir() or any(path.iterdir()):
         raise OpenError(
             "store_exists",
-            f"{path} already exists and is not empty; nothing was changed. To replace the "
-            "database, stop the node and move the directory elsewhere, without deleting it",
+            f"{path} already exists and is not empty; nothing was changed. {advice}",
         )
     if path.resolve().is_mount():
         raise OpenError(

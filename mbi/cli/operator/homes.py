@@ -16,12 +16,12 @@ from typing import Final
 from ledger.crypto import SigningKey
 from ledger.errors import GenesisError
 from ledger.genesis import GENESIS_BYTES_MAX, Genesis, chain_id, parse_genesis
-from ledger.values import PublicKey
 from mbi.cli.common.base import Session, read_file
 from mbi.cli.common.confirm import Preview, change_text, fingerprint
 from mbi.errors import UsageError
+from node.errors import ConfigError
 from node.home.config import PEERS_MAX, NodeConfig, load_config
-from node.home.directory import VALIDATOR_KEY, read_genesis, read_node_key, read_validator_keys
+from node.home.directory import VALIDATOR_KEY, find_node_id, read_genesis, read_validator_keys
 from node.home.files import create_directory, replace_file, sync_directory
 from node.home.members import (
     MEMBERS,
@@ -116,15 +116,23 @@ def install_genesis(
 
 def setup_warnings(home: Path, genesis: Genesis) -> list[str]:
     """Return warnings if a new node seems to have the wrong genesis or too few member files."""
-    own_id = PublicKey(read_node_key(home).node_id)
-    peers = load_peers(home, load_config(home, os.environ))
+    own_id = find_node_id(home)
+    if own_id is None:
+        return []  # The keys may be added later.
+    try:
+        peers = load_peers(home, load_config(home, os.environ))
+    except ConfigError as error:
+        # The database exists by now, so the command must not seem to have failed.
+        return [f"the peers were not checked: {error}"]
     dialable = {peer.node_id for peer in peers if peer.address is not None}
     others = [validator for validator in genesis.validators if validator.node_key != own_id]
     unreachable = sorted(item.name for item in others if item.node_key.hex() not in dialable)
     has_consensus_key = (home / VALIDATOR_KEY).exists()
     is_in_genesis = len(others) < len(genesis.validators)
+    has_peer = any(peer.node_id != own_id.hex() for peer in peers)
     warnings = []
-    if has_consensus_key and not is_in_genesis:
+    # The homes of `mbi localnet` have no member files, and its later nodes are in no genesis.
+    if has_consensus_key and not is_in_genesis and member_paths(home):
         warnings.append(
             "this node is not a validator in the genesis, so it is an observer until the "
             "validators add it"
@@ -133,6 +141,11 @@ def setup_warnings(home: Path, genesis: Genesis) -> list[str]:
         warnings.append(
             f"no member file gives an address for {', '.join(unreachable)}; unless they have left "
             "the network, add their files with `mbi node peers`"
+        )
+    if not has_consensus_key and not has_peer and others:
+        warnings.append(
+            "this observer has no peers, so it cannot follow the chain; add the member file of a "
+            "node that accepts it with `mbi node peers`"
         )
     return warnings
 

@@ -122,7 +122,7 @@ def _create_database(
             warnings += check_recovery(session, home, genesis_id, known_set, force=force)
         message = init_home(home, rejoin=rejoin)
     update.apply()
-    if member_files:
+    if member_files or not rejoin:
         warnings += setup_warnings(home, genesis)
     document = {"home": str(home), "created": True, "chain_id": genesis_id, "warnings": warnings}
     session.output.result(document, message)

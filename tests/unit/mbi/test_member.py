@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+import shutil
 from pathlib import Path
 
 import pytest
@@ -94,6 +96,42 @@ def test_rotation_keeps_the_new_key_when_it_is_repeated_or_cannot_finish() -> No
     mbi_error("member rotate a.toml --home a --finish", 3)
     assert Path("a/keys/validator-next.pem").exists()
     assert "not among the validators" in mbi_error("member rotate a.toml --home b")
+
+
+def test_a_founder_without_member_files_is_led_to_node_peers() -> None:
+    mbi(f"{GENESIS} a.toml b.toml --out g.json --yes")
+    (warning,) = mbi_json("node init --home b --genesis g.json")["warnings"]
+    assert re.search("address for aa-1.*`mbi node peers`", warning)
+    repeated = mbi_error("node init --home b a.toml b.toml")
+    assert re.search("mbi node peers --home b MEMBER.toml.*section 5", repeated)
+    assert "move the directory" not in repeated
+    assert "move the directory elsewhere" in mbi_error("node rejoin --home b --force")
+
+
+def test_an_observer_is_warned_only_if_it_has_no_peer() -> None:
+    mbi(f"{GENESIS} a.toml --out g.json --yes")
+    Path("b/keys/validator.pem").unlink()
+    shutil.copytree("b", "c")
+    assert "observer has no peers" in mbi("node init --home b --genesis g.json b.toml").err
+    assert mbi_json("node init --home c --genesis g.json a.toml")["warnings"] == []
+
+
+def test_homes_that_need_no_member_files_get_no_warning() -> None:
+    mbi(f"{GENESIS} a.toml --out g.json --yes")
+    Path("keyless").mkdir()
+    for home in ("a --genesis g.json", "keyless --genesis g.json a.toml"):
+        assert mbi_json(f"node init --home {home}")["warnings"] == []
+    mbi("localnet init --dir net --validators 2 --observers 1")
+    for path in Path("net/nodes").iterdir():
+        shutil.rmtree(path / "data")
+        (path / "signer.json").unlink()
+        assert mbi_json(f"node init --home {path}")["warnings"] == []
+
+
+def test_init_succeeds_before_the_configuration_is_in_place() -> None:
+    mbi(f"{GENESIS} a.toml b.toml --out g.json --yes")
+    Path("b/config.toml").unlink()
+    assert "peers were not checked" in mbi("node init --home b --genesis g.json").err
 
 
 def test_peers_come_from_the_member_files_and_change_only_after_confirmation() -> None:

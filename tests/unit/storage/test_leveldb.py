@@ -103,7 +103,9 @@ def test_an_incomplete_database_is_rejected_and_not_replaced(
 
 
 def test_the_advice_for_a_missing_database_is_short_and_conditional(tmp_path: Path) -> None:
-    advice = "If no node has ever run.*in any home, run `mbi node init --home .*section 5.*twice"
+    advice = (
+        "If no node has ever run.*any home, run `mbi node init --home .* MEMBER.*section 5.*twice"
+    )
     with pytest.raises(StorageError, match=advice) as raised:
         LevelDBStore.open(tmp_path / "data")
     assert len(str(raised.value).split()) <= 70
