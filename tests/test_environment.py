@@ -85,6 +85,7 @@ def test_a_copy_gets_a_new_environment_and_the_original_keeps_its_own(
     copy = shutil.copytree(project, project.with_name("copy"), symlinks=True)
     assert "creating .venv" in make(copy).stdout
     assert not (copy / ".venv/contents").exists()
+    record_installation(copy / ".venv", copy)
     assert "setup:" not in make(copy).stdout
     assert (project / ".venv/contents").exists()
 
@@ -92,6 +93,23 @@ def test_a_copy_gets_a_new_environment_and_the_original_keeps_its_own(
 def test_an_installation_that_was_interrupted_within_pip_starts_again(project: Path) -> None:
     assert make(project, "INSTALL_LOCKED=false").returncode == 2
     assert "creating .venv" in make(project).stdout
+
+
+@pytest.mark.parametrize("is_own", [True, False])
+def test_the_node_is_installed_again_if_it_is_gone(project: Path, is_own: bool) -> None:
+    venv = project / ".venv"
+    if not is_own:
+        create_by_hand(venv)
+    make(project)
+    record_installation(venv, project)
+    (venv / "contents").touch()
+    assert "setup:" not in make(project).stdout
+    # After an upgrade, Python looks for its packages in another folder.
+    (packages,) = venv.glob("lib/python*")
+    packages.rename(packages.with_name("python3.0"))
+    run = make(project)
+    assert (run.returncode, "installing the node" in run.stdout) == (0, True)
+    assert (venv / "contents").exists() is not is_own
 
 
 def test_an_environment_stays_if_its_old_path_is_a_link_to_it(project: Path) -> None:
