@@ -124,6 +124,12 @@ class OperationFailed(MbiError):
 
     code = "operation_failed"
 
+    def __init__(self, message: str, reason: str = "") -> None:
+        super().__init__(message)
+        self.reason = reason
+        """The ledger's or the API's stable code of the cause, such as ``insufficient_balance``
+        (protocol section 6.7). It is empty if neither gave one."""
+
 
 class ApiProblem(OperationFailed):
     """An error response of the HTTP API (an RFC 9457 problem document).
@@ -139,7 +145,7 @@ class ApiProblem(OperationFailed):
 
     def __init__(self, status: int, problem_code: str, detail: str, request_id: str = "") -> None:
         suffix = f" (request {request_id})" if request_id else ""
-        super().__init__(f"{problem_code}: {detail}{suffix}")
+        super().__init__(f"{problem_code}: {detail}{suffix}", reason=problem_code)
         self.status = status
         self.problem_code = problem_code
         self.detail = detail
@@ -174,9 +180,7 @@ class TransactionError(OperationFailed):
     code = "transaction_error"
 
     def __init__(self, message: str, reason: str = "", transaction_id: str | None = None) -> None:
-        super().__init__(message)
-        self.reason = reason
-        """The stable code of the cause, such as ``insufficient_balance`` (protocol section 6.7)."""
+        super().__init__(message, reason)
         self.transaction_id = transaction_id
         """The transaction id in hex, or None if it is not known."""
 

@@ -77,5 +77,6 @@ def _send(funder: Account, operations: Sequence[ops.Operation]) -> None:
         if isinstance(result, TransactionError):
             raise OperationFailed(
                 f"could not fund the accounts ({result.reason}); the --funder must be the admin "
-                "of its organisation, hold enough of the asset, and be allowed to send it"
+                "of its organisation, hold enough of the asset, and be allowed to send it",
+                reason=result.reason,
             )

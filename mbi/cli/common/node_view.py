@@ -185,7 +185,8 @@ class NodeView:
             self.reject_stale_node()
             raise OperationFailed(
                 f"settlement_closed: the node says that {settlement} has ended or does not exist, "
-                "so nothing was signed"
+                "so nothing was signed",
+                reason="settlement_closed",
             )
 
     # --- Amounts ----------------------------------------------------------------------------------

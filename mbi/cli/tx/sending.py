@@ -372,8 +372,10 @@ def _only_after_signing(keys: list[str]) -> str:
 
 def _require_success(simulation: Json, decoded: DecodedTransaction) -> None:
     if not simulation["would_succeed"]:
-        reason = failure_text(simulation, decoded.transaction.operations)
-        raise OperationFailed(f"submitting the transaction would not succeed: {reason}")
+        text = failure_text(simulation, decoded.transaction.operations)
+        raise OperationFailed(
+            f"submitting the transaction would not succeed: {text}", reason=simulation["code"]
+        )
 
 
 def _print_dry_run(session: Session, simulation: Json, decoded: DecodedTransaction) -> None:
@@ -558,10 +560,11 @@ def print_outcome(
         if sent is not None and not sent.transaction.operations:
             session.output.note("its idempotency key was given up earlier, and nothing was paid")
         raise DuplicateTransaction(outcome["id"], outcome["original_id"])
+    code = outcome.get("code") or ""
     if outcome["status"] == "failed":
-        raise OperationFailed(f"{summary}: {_explain_failure(session, outcome)}")
+        raise OperationFailed(f"{summary}: {_explain_failure(session, outcome)}", reason=code)
     if outcome["status"] in ("rejected", "expired"):
-        raise OperationFailed(f"{summary}: {outcome.get('code')}: {outcome.get('detail')}")
+        raise OperationFailed(f"{summary}: {code}: {outcome.get('detail')}", reason=code)
     if outcome.get("height") is not None:
         summary += f" in block {outcome['height']}"
     if sent is None:
