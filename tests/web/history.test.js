@@ -13,9 +13,9 @@ const [alice, bob] = await Promise.all(["alice", "bob"].map(keyOf));
 const YEAR = new Date().getUTCFullYear() + 2;
 const MALAYSIA = { timezoneId: "Asia/Kuala_Lumpur" };
 
-async function pay(amount) {
+async function pay(amount, count = 1) {
   const payment = { type: "transfer", to: bob.address, asset: "issuer/MYR", amount: String(amount) };
-  const { id } = await send("alice", [payment]);
+  const { id } = await send("alice", Array(count).fill(payment));
   return client.request(`/v1/transactions/${id}`);
 }
 
@@ -33,6 +33,7 @@ async function payUntil(path, isReached) {
 const advanceTo = (time) => mbi("localnet", "advance", `${YEAR}-${time}Z`);
 
 advanceTo("01-05T00:00");
+await pay(1, 21); // A statement's page has 20 lines.
 // A node prunes 32 blocks at a time.
 await payUntil("/v1/status", ({ height }) => height > 32);
 advanceTo("01-20T00:00");
