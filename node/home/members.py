@@ -158,7 +158,10 @@ class Member(Section, frozen=True):
 def read_member(path: Path) -> Member:
     """Read and validate a member file, or raise ``ConfigError``."""
     if not path.is_file():
-        raise ConfigError(f"{path}: there is no such member file; `mbi member new` creates one")
+        raise ConfigError(
+            f"{path}: there is no such member file; each organisation creates its own with "
+            "`mbi member new`"
+        )
     if path.stat().st_size > MEMBER_FILE_BYTES_MAX:
         raise ConfigError(f"{path}: a member file has at most {MEMBER_FILE_BYTES_MAX} bytes")
     return parse_member(read_toml(path), str(path))
