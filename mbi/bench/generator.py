@@ -215,11 +215,13 @@ class Generator:
             if number not in self.recording.due_s
         ]
         load_s = self.recording.load_s
+        overdue_s = [due_s for due_s in unsent_due_s if due_s < load_s]
+        if not overdue_s:
+            return  # An abort can also end the load before the time at which it fell behind.
         if self._has_given_up:
             self.recording.unsent_due_s = unsent_due_s
-        elif unsent_due_s and unsent_due_s[0] < load_s - LATENCY_LIMIT_S:
-            # The run was interrupted or aborted while it was behind.
-            self.recording.unsent_due_s = [due_s for due_s in unsent_due_s if due_s < load_s]
+        elif overdue_s[0] < load_s - LATENCY_LIMIT_S:
+            self.recording.unsent_due_s = overdue_s  # It was interrupted or aborted while behind.
 
     async def _supervise(self, on_tick: Callable[[], bool]) -> None:
         """Call ``on_tick`` until it returns False, and abort the stage if all nodes are down."""

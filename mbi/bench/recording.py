@@ -6,7 +6,8 @@ A *stage* is a period of uninterrupted load. Its statistics are computed for a c
   and had *succeeded*, divided by the period's full length. The length includes any stalls.
 * Latency is the time from when a transaction was *due* (scheduled to be sent) until it was seen in
   a finalized block. The statistics cover the successful transactions that were due in the period.
-  They are withheld if any of those was never sent, because it would have waited longest.
+  They are withheld for all periods if the stage has unsent transactions, which would have waited
+  longest.
 
 Both kinds of load, a fixed rate and a fixed number in flight, are counted in this way.
 """
@@ -273,7 +274,7 @@ class Recording:
         return {
             "offered_per_s": per_second(len(due) + unsent, length_s),
             "throughput_per_s": per_second(succeeded, length_s),
-            "latency_ms": percentiles(() if unsent else latencies_ms),
+            "latency_ms": percentiles(() if self.unsent_due_s else latencies_ms),
             "failed": len(self.failed.keys() & due),
             "rejected": len(self.rejected.keys() & due),
         }

@@ -75,9 +75,9 @@ def print_summary(output: Output, result: dict[str, Any], report_path: Path | No
     # If the run found the network's limit, its throughput is the network's capacity.
     throughput_label = "capacity" if result["capacity_per_s"] else "throughput"
     light_latency_ms = result["light_load_latency_ms"]
-    latency = _latency_text(result["latency_ms"])
-    if counts["unsent"] and not latency:
-        latency = "withheld; see the warning"
+    latency = (
+        "withheld; see the warning" if counts["unsent"] else _latency_text(result["latency_ms"])
+    )
     summary = {
         "verdict": ": ".join(filter(None, (result["verdict"], result["reason"]))),
         throughput_label: throughput,

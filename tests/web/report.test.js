@@ -64,7 +64,7 @@ test("the report of an interrupted run gives its figures, and says what was not 
 
 test("a report with unsent transactions withholds the latency, and draws none", async () => {
   const file = new URL("unsent.html", reportUrl);
-  const changes = "result.transactions.unsent = 1234; result.latency_ms = {};";
+  const changes = "result.transactions.unsent = 1234;";
   const page = readFileSync(new URL(reportUrl), "utf8").replace("const { parameters,", `${changes} $&`);
   writeFileSync(file, page);
   const report = await openPage(file.href);

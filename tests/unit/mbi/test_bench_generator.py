@@ -7,7 +7,7 @@ import json
 import math
 import time
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 
 import msgpack
@@ -196,7 +196,12 @@ async def test_requests_leave_a_hanging_node_when_another_one_returns() -> None:
 
 
 async def run_open_loop(
-    stage: Stage, node: Node, clock_s: Callable[[], float], *, is_interrupted: bool = False
+    stage: Stage,
+    node: Node,
+    clock_s: Callable[[], float],
+    *,
+    is_interrupted: bool = False,
+    outage_s_max: float = math.inf,
 ) -> Recording:
     """Run an open loop whose elapsed time is ``clock_s``."""
     target = make_target("http://node")
@@ -206,11 +211,13 @@ async def run_open_loop(
         for module in ("generator", "reader", "usage"):
             patch.setattr(f"mbi.bench.{module}.HttpConnection", lambda *_: Connection(node))
         patch.setattr(Generator, "elapsed_s", property(lambda _: clock_s()))
-        patch.setattr("mbi.bench.generator.OUTAGE_S_MAX", math.inf)
+        patch.setattr("mbi.bench.generator.OUTAGE_S_MAX", outage_s_max)
+        patch.setattr("mbi.bench.generator.POLL_INTERVAL_S", 0)
         for name in ("STALL_S", "DRAIN_TIMEOUT_S"):  # The node finalizes nothing.
             patch.setattr(f"mbi.bench.generator.{name}", -1)
         generator = Generator(target, SEARCH, load, stage, first_height=1)
-        await generator.run(lambda: not is_interrupted)
+        with suppress(Unreachable):
+            await generator.run(lambda: not is_interrupted)
     return generator.recording
 
 
@@ -244,6 +251,13 @@ async def test_an_interrupted_run_has_unsent_transactions_only_if_it_was_behind(
     recording = await run_open_loop(stage, node, lambda: interrupted_s, is_interrupted=True)
     assert bool(recording.unsent_due_s) is has_unsent
     assert all(due_s < interrupted_s for due_s in recording.unsent_due_s)
+
+
+async def test_a_frozen_generator_that_aborts_counts_nothing_after_its_end_as_unsent() -> None:
+    node = Node()
+    stage = Stage.open_loop(10, 2, batch=1)
+    recording = await run_open_loop(stage, node, lambda: 20 * len(node.mempool), outage_s_max=15)
+    assert (recording.load_s, recording.unsent_due_s) == (0, [])
 
 
 async def test_a_capacity_search_sends_its_light_load_however_late() -> None:
