@@ -172,6 +172,23 @@ test("choosing an organisation brings its row into view, also from its own page"
   assert.deepEqual(pageErrors, []);
 });
 
+test("empty recent blocks are not reported as a chain without transactions", async () => {
+  const page = await openPage(nodeUrl);
+  const json = { items: [], next_cursor: "earlier" };
+  await page.route("**/v1/transactions?*", (route) => route.fulfill({ json }));
+  await page.goto(`${nodeUrl}/transactions`);
+  await waitForText(page, /The latest blocks have no transactions/);
+  await page.close();
+});
+
+test("a test payment whose code could not be downloaded says what to do", async () => {
+  const page = await openPage(nodeUrl);
+  await page.route("**/test-payment.js", (route) => route.abort());
+  await page.getByRole("button", { name: "Send a test payment" }).click();
+  await waitForText(page, /Nothing was sent.*Reload this page/);
+  await page.close();
+});
+
 test("an invalid filter in the URL is reported, and no other statement is shown", async () => {
   const reports = {
     "month=2027-13": /month “2027-13”, which is not a month/,

@@ -100,6 +100,7 @@ def test_rotation_keeps_the_new_key_when_it_is_repeated_or_cannot_finish() -> No
 
 def test_a_founder_without_member_files_is_led_to_node_peers() -> None:
     mbi(f"{GENESIS} a.toml b.toml --out g.json --yes")
+    assert "each organisation creates" in mbi_error("node init --home b MEMBER.toml...")
     (warning,) = mbi_json("node init --home b --genesis g.json")["warnings"]
     assert re.search("address for aa-1.*`mbi node peers`", warning)
     repeated = mbi_error("node init --home b a.toml b.toml")
