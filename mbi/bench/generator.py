@@ -217,7 +217,7 @@ class Generator:
         load_s = self.recording.load_s
         overdue_s = [due_s for due_s in unsent_due_s if due_s < load_s]
         if not overdue_s:
-            return  # An abort can also end the load before the time at which it fell behind.
+            return  # Everything that was due before the load ended was sent.
         if self._has_given_up:
             self.recording.unsent_due_s = unsent_due_s
         elif overdue_s[0] < load_s - LATENCY_LIMIT_S:

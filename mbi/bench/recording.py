@@ -73,7 +73,7 @@ class Recording:
     sent_s: dict[int, float] = field(default_factory=dict)
     """Time at which each transaction was actually sent, which is later if it had no connection."""
     unsent_due_s: list[float] = field(default_factory=list)
-    """Time at which each transaction was due that a fixed rate left out, because it fell behind."""
+    """Due time of each transaction that was never sent, because a fixed rate fell behind."""
     succeeded_s: dict[int, float] = field(default_factory=dict)
     """Time at which each successful transaction was seen in a finalized block."""
     failed: dict[int, str] = field(default_factory=dict)

@@ -125,7 +125,7 @@ function Header({ path }) {
     </header>`;
 }
 
-/** Following the link would start a new visit, and drop the query of the page's URL. */
+/** Move the focus to the content. Following the link would drop the query of the page's URL. */
 function skipToContent(event) {
   event.preventDefault();
   document.getElementById("content").focus();

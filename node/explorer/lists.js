@@ -46,7 +46,7 @@ export function TransactionList({ transactions = [], lastColumn = ageColumn, pag
 /** A list of blocks. `network` is the response of /v1/consensus. */
 export function BlockList({ blocks, network }) {
   function renderSigners({ epoch, signers }) {
-    if (signers.length === 0) return html`<span class="small">no own certificate</span>`;
+    if (signers.length === 0) return html`<span class="small">no certificate of its own</span>`;
     // The seats are those of today's validators, and another epoch may have had others.
     if (epoch !== network.epoch)
       return html`<span class="small">${formatCount(signers.length, "signature")}</span>`;

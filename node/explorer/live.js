@@ -29,7 +29,7 @@ export const live = {
   /** How often the node has turned out to serve another chain than before. */
   chainChanges: 0,
   /** How often a poll could not tell whether the node still serves the same chain. */
-  gaps: 0,
+  unconfirmedPolls: 0,
 };
 
 /**
@@ -124,10 +124,11 @@ async function poll() {
   const isSame = await isSameChain(status, blocks);
   if (!isSame) forgetVisitStates();
   const chainChanges = live.chainChanges + (isSame === false ? 1 : 0);
-  const gaps = live.gaps + (isSame === null ? 1 : 0);
+  const unconfirmedPolls = live.unconfirmedPolls + (isSame === null ? 1 : 0);
   followClock(status);
   // This also causes the redraw that advances relative times such as "3 s".
-  update({ status, network, blocks, chainChanges, gaps, updatedMs: Date.now(), isStale: false });
+  const updatedMs = Date.now();
+  update({ status, network, blocks, chainChanges, unconfirmedPolls, updatedMs, isStale: false });
 }
 
 /** Wait until the next poll is due. A hidden tab does not poll, and resumes when it is shown. */

@@ -25,10 +25,11 @@ async function checkHash(hash) {
 
 export default function VerifyPage() {
   const { attempt, start } = useFileCheck(checkHash);
+  const { unconfirmedPolls } = useLive();
   // A verdict must not outlive its chain, so it is renewed if the chain may have changed unseen.
   useEffect(() => {
     if (attempt?.result) start([attempt.file]);
-  }, [useLive().gaps]);
+  }, [unconfirmedPolls]);
 
   return html`<div>
     <h1>Verify a document</h1>
