@@ -35,7 +35,7 @@ from mbi.cli.common.base import (
     Session,
     timeout_option,
 )
-from mbi.cli.common.confirm import YES_OPTION, confirm
+from mbi.cli.common.confirm import YES_OPTION, confirm, terminal_turn
 from mbi.cli.common.keystore import KeyStore
 from mbi.cli.common.output import Output, escape_controls, print_stream_line
 from mbi.cli.common.signals import has_signal_arrived, interrupt_on_signals
@@ -246,10 +246,11 @@ def compose(
     changed = [path for path in contents if path.exists() and path.read_bytes() != contents[path]]
     cd_prefix = "" if directory == Path() else f"cd {shlex.quote(str(directory))} && "
     if changed:
-        session.output.note(
-            f"if the old network exists, first remove it: ({cd_prefix}docker compose down -v)"
-        )
-        confirm(f"Replace {' and '.join(map(str, changed))}?", yes=yes)
+        with terminal_turn():
+            session.output.note(
+                f"if the old network exists, first remove it: ({cd_prefix}docker compose down -v)"
+            )
+            confirm(f"Replace {' and '.join(map(str, changed))}?", yes=yes)
     (directory / TARGETS_FILE).parent.mkdir(parents=True, exist_ok=True)
     for path, content in contents.items():
         replace_file(path, content)
@@ -340,8 +341,9 @@ def reset(session: Session, network: LocalNetwork, yes: bool) -> None:
 
     The genesis file, keys and configuration are kept.
     """
-    _warn_of_edited_genesis(session.output, network)
-    confirm(f"Delete all blocks of {network.directory}?", yes=yes)
+    with terminal_turn():
+        _warn_of_edited_genesis(session.output, network)
+        confirm(f"Delete all blocks of {network.directory}?", yes=yes)
     with _locked(network) as network:
         _stop_nodes(session, network.nodes)
         with session.output.busy("creating empty databases"):

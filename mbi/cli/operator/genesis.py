@@ -30,7 +30,7 @@ from mbi.cli.common.base import (
     LocalGroup,
     Session,
 )
-from mbi.cli.common.confirm import YES_OPTION, Preview, confirm
+from mbi.cli.common.confirm import YES_OPTION, Preview, confirm, terminal_turn
 from mbi.cli.common.output import print_json
 from mbi.cli.operator.genesis_preview import RECORDS_SHOWN_MAX, chamber_sizes, preview_genesis
 from mbi.cli.operator.homes import read_genesis_file
@@ -173,10 +173,7 @@ def verify(session: Session, file: Path, shows_all: bool) -> None:
     # `document` prints only with --json, and `text` only without it.
     session.output.document(_summary(content, preview))
     session.output.text("The genesis file is valid.")
-    for text, style in preview.lines():
-        session.output.text(text, style)
-    for warning in preview.warnings:
-        session.output.warn(warning)
+    preview.print_as_result(session.output)
 
 
 def _dropped_anchor_warnings(since_ms: int) -> list[str]:
@@ -229,8 +226,9 @@ def _confirm_and_write(
     if out is not None and out.exists():
         raise UsageError(f"{out} already exists, and a genesis file is never overwritten")
     file_content = genesis_json(content)  # Raises TooLarge before the user is asked to agree.
-    preview.show(session.output)
-    confirm("Do you agree to this genesis?", yes=yes)
+    with terminal_turn():
+        preview.show(session.output)
+        confirm("Do you agree to this genesis?", yes=yes)
     if out is None:
         print_json(file_content.decode().rstrip())
         return

@@ -601,8 +601,7 @@ def _print_member(session: Session, file: Path, member_data: Member) -> None:
             preview.add(f"Observer {node.name}", values)
     document = msgspec.to_builtins(member_data)
     session.output.document({"file": str(file), "fingerprint": preview.fingerprint, **document})
-    for text, style in preview.lines():
-        session.output.text(text, style)
+    preview.print_as_result(session.output)
 
 
 def _peers_command(file: Path) -> str:

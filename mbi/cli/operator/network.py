@@ -33,7 +33,7 @@ from mbi.cli.common.base import (
     MbiGroup,
     Session,
 )
-from mbi.cli.common.confirm import YES_OPTION, Preview, confirm
+from mbi.cli.common.confirm import YES_OPTION, Preview, confirm, terminal_turn
 from mbi.cli.common.staleness import ALLOW_STALE_OPTION, require_current, warn_if_stale
 from mbi.cli.operator.change_file import (
     ChangeFile,
@@ -180,7 +180,8 @@ def propose(session: Session, /, file: Path, allow_unsafe: bool, **options: Any)
         preview.warnings.append(f"the {len(pending.signatures)} earlier approvals are discarded")
     # Whether the new validators could vote is checked later, by `approve` and `submit`.
     dangers = parameter_dangers(content.change)
-    _show_and_require_safe(session, preview, content.change, dangers, allow_unsafe=allow_unsafe)
+    with terminal_turn():
+        _show_and_require_safe(session, preview, content.change, dangers, allow_unsafe=allow_unsafe)
     write_change_file(file, content)
     _print_result(session, file, content, preview)
 
@@ -196,10 +197,7 @@ def show(session: Session, file: Path) -> None:
     dangers = _dangers(preview, client, content.change)
     preview.warnings += dangers
     session.output.document(_to_document(file, content, preview))
-    for text, style in preview.lines():
-        session.output.text(text, style)
-    for warning in preview.warnings:
-        session.output.warn(warning)
+    preview.print_as_result(session.output)
 
 
 @network.command("approve", params=[YES_OPTION])
@@ -228,16 +226,17 @@ def approve_change(session: Session, file: Path, home: Path, allow_unsafe: bool,
     preview = _preview(client, file, content)
     dangers = _own_key_dangers(content.change, home, keys)
     dangers += _dangers(preview, client, content.change)
-    _show_and_require_safe(session, preview, content.change, dangers, allow_unsafe=allow_unsafe)
     names_by_key = _names_by_key(client, content)
     # During a key rotation the home has two consensus keys, and both may have to sign.
     signing_keys = [key for key in keys if key.public_key in names_by_key]
-    if not signing_keys:
-        raise UsageError(
-            f"the consensus key in {home} is in neither the current nor the proposed validator "
-            "set, so its approval would not count"
-        )
-    confirm("Approve this change?", yes=yes)
+    with terminal_turn():
+        _show_and_require_safe(session, preview, content.change, dangers, allow_unsafe=allow_unsafe)
+        if not signing_keys:
+            raise UsageError(
+                f"the consensus key in {home} is in neither the current nor the proposed "
+                "validator set, so its approval would not count"
+            )
+        confirm("Approve this change?", yes=yes)
     signed = content.with_approvals(
         approve(content.chain_id, content.number, content.until_ms, content.change, key)
         for key in signing_keys
@@ -292,9 +291,10 @@ def submit(session: Session, /, file: Path, allow_unsafe: bool, **send_options: 
     client = session.client()
     preview = _preview(client, file, content)
     dangers = _dangers(preview, client, content.change)
-    _show_and_require_safe(session, preview, content.change, dangers, allow_unsafe=allow_unsafe)
-    if not send_options["dry_run"]:
-        confirm("Submit this change?", yes=send_options["yes"])
+    with terminal_turn():
+        _show_and_require_safe(session, preview, content.change, dangers, allow_unsafe=allow_unsafe)
+        if not send_options["dry_run"]:
+            confirm("Submit this change?", yes=send_options["yes"])
     draft = UnsignedTransaction((content.operation(),))
     send(session, draft, **send_options, simulate_first=True)
 

@@ -21,7 +21,7 @@ from mbi.cli.common.base import (
     MbiGroup,
     Session,
 )
-from mbi.cli.common.confirm import YES_OPTION, confirm
+from mbi.cli.common.confirm import YES_OPTION, confirm, terminal_turn
 from mbi.cli.operator.home_options import force_option, home_option, members_argument, setup_options
 from mbi.cli.operator.restore import restore
 from node import PACKAGE
@@ -166,10 +166,11 @@ def peers(
     config = load_config(home, os.environ)
     update = MemberUpdate(home, read_members(member_files), removed)
     previews = update.previews(config)
-    for preview in previews:
-        preview.show(session.output)
     if previews:
-        confirm("Change the peers of this node?", yes=yes)
+        with terminal_turn():
+            for preview in previews:
+                preview.show(session.output)
+            confirm("Change the peers of this node?", yes=yes)
         update.apply()
     own_id = read_node_key(home).node_id.hex()
     entries = [

@@ -11,6 +11,7 @@ import pytest
 from node.home.config import load_config
 from node.home.members import read_member
 from tests.unit.mbi.commands import mbi, mbi_error, mbi_json
+from tests.unit.mbi.terminal import assert_one_turn, needs_lock
 
 GENESIS = "genesis new --network N --start 2026-01-01"
 
@@ -171,3 +172,13 @@ def test_suggested_commands_have_no_credentials(scheme: str, credentials: str) -
     assert mbi(f"account new mary --organisation aa {option}").err.endswith(expected)
     Path("a.toml").rename("a@1.toml")
     assert mbi(f"member rotate a@1.toml --home a {option}").err.endswith(f"a@1.toml {expected}")
+
+
+@pytest.mark.slow
+@needs_lock
+def test_previews_of_a_genesis_and_of_members_take_a_turn() -> None:
+    assert_one_turn(f"{GENESIS} a.toml b.toml --out g.json", "Fingerprint", "[y/N]")
+    assert_one_turn("genesis verify g.json", "Fingerprint")
+    assert_one_turn("member show a.toml", "Fingerprint")
+    mbi("node init --home b --genesis g.json")
+    assert_one_turn("node peers --home b a.toml b.toml", "Peers of aa", "Peers of bb", "[y/N]")
