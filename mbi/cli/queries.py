@@ -8,7 +8,7 @@ both commands for a new kind of record, add an entry to ``mbi.cli.common.catalog
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
@@ -33,6 +33,7 @@ from mbi.cli.common.output import quote
 from mbi.cli.common.staleness import ALLOW_STALE_OPTION, require_current, warn_if_stale
 from mbi.cli.keys import new_account
 from mbi.cli.statements import (
+    PAGE_ITEMS,
     account_balances,
     account_statement,
     asset_holders,
@@ -68,6 +69,44 @@ SHARED_COLLECTIONS: Final = {
 """Kinds of record that share a route. Every other kind has its own route, ``/v1/KINDs``."""
 
 LIMIT_DEFAULT: Final = 20
+
+
+class _History:
+    """A list of past blocks or transactions, newest first, whose pages are read as needed.
+
+    Behind a load balancer, each page and the status may come from nodes with different histories.
+    Only the last page that was read tells how far back the list reaches.
+    """
+
+    def __init__(self, session: Session, path: str) -> None:
+        self._session = session
+        self._path = path
+        self._first_height = 0
+
+    def __iter__(self) -> Iterator[Json]:
+        client = self._session.client()
+        cursor = None
+        while True:
+            page = client.get(self._path, order="desc", limit=PAGE_ITEMS, cursor=cursor)
+            self._first_height = page["first_height"]
+            yield from page["items"]
+            cursor = page["next_cursor"]
+            if cursor is None:
+                return
+
+    def explain_start(self) -> None:
+        """Say where history begins. Even block 0 has a past if the chain continues an export."""
+        output = self._session.output
+        status = self._session.view.require_node()
+        if self._first_height > 0:
+            output.warn(
+                f"this node has no history before block {self._first_height}; "
+                "ask an archive node for that"
+            )
+        elif not status.get("first_height"):
+            output.note(f"this chain began at {time_text(status['first_time_ms'])}")
+        else:
+            output.note("this node's history begins with the chain's first block")
 
 
 def _limit_option(command: Callable[..., None]) -> Callable[..., None]:
@@ -127,9 +166,9 @@ def block_show(session: Session, reference: str, transactions: bool) -> None:
 def block_list(session: Session, limit: int | None) -> None:
     """List the latest blocks, newest first."""
     warn_if_stale(session)
-    blocks = session.client().items("/v1/blocks", order="desc")
+    blocks = _History(session, "/v1/blocks")
     _print_list(session, blocks, BLOCK_COLUMNS, limit)
-    _explain_history_start(session)
+    blocks.explain_start()
 
 
 @click.command(cls=MbiCommand)
@@ -231,8 +270,9 @@ def account_history(session: Session, address: str, limit: int | None) -> None:
     """
     path = f"/v1/accounts/{path_segment(session.resolve_address(address))}/transactions"
     warn_if_stale(session)
-    _print_transactions(session, session.client().items(path), limit)
-    _explain_history_start(session)
+    transactions = _History(session, path)
+    _print_transactions(session, transactions, limit)
+    transactions.explain_start()
 
 
 def _print_transactions(session: Session, items: Iterable[Json], limit: int | None = None) -> None:
@@ -248,17 +288,6 @@ def _transaction_row(transaction: Json) -> Json:
     if not transaction["proven_accounts"]:
         row["sender"] = f"{UNPROVEN_SENDER} {transaction['sender']}"
     return row
-
-
-def _explain_history_start(session: Session) -> None:
-    """Say where the history begins. Even block 0 has a past if the chain continues an export."""
-    status = session.view.require_node()
-    if first_height := status.get("first_height"):
-        session.output.warn(
-            f"this node has no history before block {first_height}; ask an archive node for that"
-        )
-    else:
-        session.output.note(f"this chain began at {time_text(status['first_time_ms'])}")
 
 
 def make_record_group(kind: str) -> click.Group:

@@ -9,6 +9,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import repeat
 from typing import Any
 from urllib.parse import parse_qsl, unquote
 
@@ -46,6 +47,8 @@ class FakeNode:
         self.status = {"chain_id": CHAIN_ID, "height": height, "ready": True, "reason": None}
         self.status |= {"network": "test", "dev": False, "now_ms": time.time_ns() // 1_000_000}
         self.status["time_ms"] = self.status["first_time_ms"] = self.status["now_ms"]
+        self.first_heights: Iterator[int] = repeat(0)
+        """The ``first_height`` of each further page of a list."""
         self.documents: dict[str, Any] = {
             "/readyz": {"ready": True},
             "/v1/status": self.status,
@@ -73,6 +76,7 @@ class FakeNode:
             end = start + int(parameters["limit"])
             cursor = str(end) if end < len(document) else None
             document = {"items": document[start:end], "next_cursor": cursor}
+            document["first_height"] = next(self.first_heights)
         return http_response(200, "application/json", json.dumps(document).encode())
 
 

@@ -62,6 +62,7 @@ def test_failed_request_has_the_matching_exit_code(
     [
         ({"status": "unknown"}, True, "for this chain and expired before that block, it has had"),
         ({"status": "unknown"}, True, "only the old chain knows an earlier transaction"),
+        ({"status": "unknown"}, True, "this chain began at 2001-09-09"),
         ({"status": "unknown"}, False, "If it has not expired, ask another node"),
         ({"status": "unknown", "first_height": 5}, True, "cannot rule out that it succeeded"),
         ({"status": "pending"}, False, "ask another node"),
@@ -70,7 +71,7 @@ def test_failed_request_has_the_matching_exit_code(
 def test_advice_after_a_wait_ends(
     node: FakeNode, document: dict[str, object], is_ready: bool, advice: str
 ) -> None:
-    node.documents[f"{SUBMIT}/{ID}"] = document
+    node.documents[f"{SUBMIT}/{ID}"] = document | {"first_time_ms": 10**12}
     node.status["ready"] = is_ready
     error = mbi_json(f"tx wait {ID} --timeout 0.01", ExitCode.UNKNOWN)["error"]
     assert advice in error["detail"]
