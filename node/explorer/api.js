@@ -68,7 +68,7 @@ export async function request(path, options) {
   }
 }
 
-/** Request every page of a list, and return `{ items }`. `path` must have a query string. */
+/** Request every page of a list, and return `{ items, lastPage }`. `path` must have a query string. */
 export async function requestAll(path) {
   let page = await request(path);
   const items = [...page.items];
@@ -76,7 +76,7 @@ export async function requestAll(path) {
     page = await request(`${path}&cursor=${page.next_cursor}`);
     items.push(...page.items);
   }
-  return { items };
+  return { items, lastPage: page };
 }
 
 /** Holds one entry for each resource of the current page that is waiting for a retry. */
@@ -168,8 +168,8 @@ function createLoader(path, load, onResult) {
  * @returns {{items?: object[], error?: ApiError, loadMore: ?Function, refresh: ?Function}} `items`
  *   is undefined until the first page arrives. `loadMore` appends the next page, and is null at
  *   the end of the list. `refresh` returns to the first page, and is null while the list is current.
- *   `firstPage` is the whole first response, for the fields that describe the list. `togglePause`
- *   changes `isPaused`.
+ *   `firstPage` and `lastPage` are whole responses, for the fields that describe the list.
+ *   `togglePause` changes `isPaused`.
  */
 export function usePagedList(path, refreshKey) {
   const [frozen, setFrozen] = useVisitState(path, null);
@@ -194,6 +194,7 @@ export function usePagedList(path, refreshKey) {
   return {
     items: pages.flatMap((page) => page.items),
     firstPage: pages[0],
+    lastPage: pages.at(-1),
     loadMore: cursor ? loadMore : null,
     refresh: isOutdated ? () => setFrozen(null) : null,
     isPaused,

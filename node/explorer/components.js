@@ -1,5 +1,6 @@
 // Small components that most pages use: amounts, identifiers, account links, sections and tables.
 import { html, useState } from "./vendor/preact-htm.js";
+import { useResource } from "./api.js";
 import { nowMs } from "./clock.js";
 import {
   asSentence,
@@ -229,13 +230,13 @@ export function LoadMore({ onClick, label }) {
 
 /**
  * Ends a list from `usePagedList` by saying what the list lacks: further pages, newer entries, or,
- * for a list that `isHistory`, the blocks that this node does not keep.
+ * for a list that `isHistory` and is ordered newest first, the blocks that its node does not keep.
  */
 export function ListEnd({ list, label = "Show more", isHistory = false }) {
   if (list.error) return html`<p class="bad" role="alert">${asSentence(list.error.message)}</p>`;
   return html`
     <${LoadMore} onClick=${list.loadMore} label=${label} />
-    ${isHistory && list.items && !list.loadMore && html`<${HistoryStart} />`}
+    ${isHistory && list.items && !list.loadMore && html`<${HistoryStart} page=${list.lastPage} />`}
     <${OutdatedNotice} list=${list} />`;
 }
 
@@ -255,18 +256,32 @@ export function PauseButton({ list: { isPaused, togglePause } }) {
   </button>`;
 }
 
-/** Says where history begins. Even block 0 may have a past, if the chain continues an export. */
-export function HistoryStart() {
+/**
+ * Return the time of the block at a response's `first_height`, or undefined while it is unknown.
+ * Behind a load balancer, the status may come from a node with another history.
+ */
+export function useHistoryStartMs(page) {
   const { status } = useLive();
-  if (!status) return null;
-  if (status.first_height === 0) {
-    return html`<p class="muted">
-      This chain began on ${formatDateTime(status.first_time_ms)}, and shows nothing earlier.
-    </p>`;
-  }
+  const statusMs = status?.first_height === page.first_height ? status.first_time_ms : undefined;
+  const knownMs = page.first_time_ms ?? page.chain_began_ms ?? statusMs;
+  // Every node has the first epoch, which began with block 0.
+  const needsFirstEpoch = knownMs === undefined && page.first_height === 0;
+  const { data: epochs } = useResource(needsFirstEpoch ? "/v1/epochs?limit=1&order=asc" : null);
+  return knownMs ?? epochs?.items[0].time_ms;
+}
+
+/**
+ * Says where the history of the node that sent `page` begins. That can be any response with a
+ * `first_height`. Even block 0 may have a past, if the chain continues an export.
+ */
+export function HistoryStart({ page }) {
+  const startMs = useHistoryStartMs(page);
+  const date = startMs === undefined ? null : formatDateTime(startMs);
+  if (page.first_height === 0)
+    return date && html`<p class="muted">This chain began on ${date}, and shows nothing earlier.</p>`;
   return html`<p class="muted">
-    This node's history begins at <${BlockLink} height=${status.first_height} />, on${" "}
-    ${formatDateTime(status.first_time_ms)}. For anything earlier, use a node that keeps all blocks.
+    This node's history begins at <${BlockLink} height=${page.first_height} />${date && `, on ${date}`}.
+    For anything earlier, use an archive, which is a node that keeps all blocks.
   </p>`;
 }
 

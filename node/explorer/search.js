@@ -1,18 +1,17 @@
 // The search field in the site header, with its list of suggestions.
 import { html, useRef, useState } from "./vendor/preact-htm.js";
 import { request } from "./api.js";
-import { useLive } from "./live.js";
 
 const ARROW_STEPS = { ArrowDown: 1, ArrowUp: -1 };
 
 /** Return the `items` that match a query, and a `note` if they are not the whole answer. */
-async function fetchResults(query, status) {
+async function fetchResults(query) {
   if (!query) return null;
   try {
-    const { items, has_more: hasMore } = await request(`/v1/search?q=${encodeURIComponent(query)}`);
+    const response = await request(`/v1/search?q=${encodeURIComponent(query)}`);
+    const { items, has_more: hasMore, first_height: firstHeight } = response;
     if (hasMore) return { items, note: "There may be more. Type the whole id." };
     if (items.length > 0) return { items };
-    const firstHeight = status?.first_height;
     const scope = firstHeight ? `since block ${firstHeight}` : "on this chain";
     return { items, note: `No results ${scope}` };
   } catch (error) {
@@ -22,7 +21,6 @@ async function fetchResults(query, status) {
 
 /** The search field. It calls `navigate` with the path of the chosen result. */
 export function Search({ navigate }) {
-  const { status } = useLive();
   const [response, setResponse] = useState(null);
   const results = response?.items;
   const [selected, setSelected] = useState(0);
@@ -35,7 +33,7 @@ export function Search({ navigate }) {
     latestRequest.current += 1;
     const thisRequest = latestRequest.current;
     const query = input.current.value.trim();
-    const latest = await fetchResults(query, status);
+    const latest = await fetchResults(query);
     if (thisRequest !== latestRequest.current) return [];
     setResponse(latest && { ...latest, query });
     setSelected(0);

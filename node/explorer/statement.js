@@ -1,7 +1,7 @@
 // The statement on an account's page: its debits and credits, with filters and a CSV download.
 import { html, useState } from "./vendor/preact-htm.js";
 import { usePagedList } from "./api.js";
-import { Account, HistoryStart, ListEnd, Quote, Section } from "./components.js";
+import { Account, HistoryStart, ListEnd, Quote, Section, useHistoryStartMs } from "./components.js";
 import {
   TIME_ZONE,
   formatAmount,
@@ -17,6 +17,7 @@ const ALL_DATES = { value: "", label: "All dates" };
 const ALL_ASSETS = "";
 /** The choice that lists transactions instead, including those that failed or moved nothing. */
 const ALL_TRANSACTIONS = "transactions";
+const MONTH_PATTERN = /^2\d{3}-(0[1-9]|1[0-2])$/;
 const PARTIAL_NOTE = "No final block has reached the end of this month yet, so more lines may follow.";
 
 /** A transfer needs no label, and the node describes the lines of settlements and court orders. */
@@ -37,13 +38,13 @@ export function Statement({ address, height, balances, status }) {
     { value: ALL_ASSETS, label: "All assets" },
     { value: ALL_TRANSACTIONS, label: "All activity" },
   ];
-  const periodOptions = [ALL_DATES, ...monthsOfHistory(status)];
+  const periodOptions = [ALL_DATES, ...monthsOfHistory(status, filters.month)];
   const period = periodOptions.find(({ value }) => value === filters.month);
   // The URL can also name a title or an asset that is not listed. The node reports an unknown one.
   const assetLabel = assetOptions.find(({ value }) => value === filters.asset)?.label ?? filters.asset;
 
   const showsTransactions = filters.asset === ALL_TRANSACTIONS;
-  const query = period && buildQuery(showsTransactions ? ALL_ASSETS : filters.asset, period, status);
+  const query = period && buildQuery(showsTransactions ? ALL_ASSETS : filters.asset, period);
   const route = showsTransactions ? "transactions" : "statement";
   const list = usePagedList(period ? `/v1/accounts/${address}/${route}?limit=20&${query}` : null, height);
 
@@ -64,9 +65,16 @@ export function Statement({ address, height, balances, status }) {
       <b class="asset">${assetLabel}</b>. Period: ${period?.label}. Time zone: ${TIME_ZONE}.${" "}
       <span class="muted">The CSV file has times in UTC.</span>
     </p>
-    <${Coverage} period=${period} status=${status} page=${list.firstPage} />
+    <${Coverage} period=${period} list=${list} />
     ${rows}
     ${isEmpty && html`<p>${emptyText}</p>`}`;
+  // The warning above the rows is not repeated below them, unless a later page has changed it.
+  const firstHeight = list.firstPage?.first_height;
+  const hasWarned = firstHeight > 0 && firstHeight === list.lastPage.first_height;
+  const isMonthPruned = period !== ALL_DATES && list.error?.code === "pruned";
+  const ending = isMonthPruned
+    ? html`<${PrunedMonth} period=${period} error=${list.error} />`
+    : html`<${ListEnd} list=${list} label="Show earlier" isHistory=${period === ALL_DATES && !hasWarned} />`;
 
   return html`<${Section} title="Statement" note=${list.items && downloadLink}>
     <form class="filters">
@@ -83,9 +91,9 @@ export function Statement({ address, height, balances, status }) {
         onSelect=${(month) => setFilters({ ...filters, month })}
       />
     </form>
-    ${!period && html`<${UnknownMonth} text=${filters.month} />`}
+    ${!period && html`<${UnknownMonth} text=${filters.month} status=${status} />`}
     ${list.items && content}
-    <${ListEnd} list=${list} label="Show earlier" isHistory=${period === ALL_DATES && !status.first_height} />
+    ${ending}
   <//>`;
 }
 
@@ -102,56 +110,71 @@ function useUrlQuery(defaults) {
   return [values, setQuery];
 }
 
-/** Return whether the node has pruned the blocks at the start of a period. */
-const startsInPrunedBlocks = ({ startMs = 0 }, status) =>
-  status.first_height > 0 && startMs < status.first_time_ms;
-
 /** Build the query for the node. An empty `asset` stands for all assets. */
-function buildQuery(asset, period, status) {
+function buildQuery(asset, period) {
   const query = new URLSearchParams();
   if (asset) query.set("asset", asset);
   if (period === ALL_DATES) return query;
-  // The node rejects a start that it has pruned. Without a start, it begins at its first block.
-  if (!startsInPrunedBlocks(period, status)) query.set("from", period.startMs);
+  query.set("from", period.startMs);
   query.set("to", period.endMs);
   return query;
 }
 
-/** Return an option for each month of the node's history, newest first, in the browser's zone. */
-function monthsOfHistory(status) {
-  const first = new Date(status.first_time_ms);
-  const startOf = (index) => new Date(first.getFullYear(), first.getMonth() + index, 1);
+/** Return the option for the month that contains a time, in the browser's zone. */
+function monthAt(timeMs) {
+  const date = new Date(timeMs);
+  const year = date.getFullYear();
+  const month = date.getMonth();
+  return {
+    value: `${year}-${String(month + 1).padStart(2, "0")}`,
+    label: date.toLocaleDateString("en-GB", { month: "long", year: "numeric" }),
+    startMs: new Date(year, month).getTime(),
+    endMs: new Date(year, month + 1).getTime(),
+  };
+}
+
+/**
+ * Return an option for each month of the node's history, newest first. The `chosen` month is included
+ * even if that node has pruned it, because the statement may come from another node.
+ */
+function monthsOfHistory(status, chosen) {
+  const first = monthAt(status.first_time_ms);
   const latestMs = Math.max(status.now_ms, status.time_ms);
   const months = [];
-  for (let index = 0; startOf(index) <= latestMs; index += 1) {
-    const start = startOf(index);
-    months.unshift({
-      value: `${start.getFullYear()}-${String(start.getMonth() + 1).padStart(2, "0")}`,
-      label: start.toLocaleDateString("en-GB", { month: "long", year: "numeric" }),
-      startMs: start.getTime(),
-      endMs: startOf(index + 1).getTime(),
-    });
-  }
+  for (let month = first; month.startMs <= latestMs; month = monthAt(month.endMs)) months.unshift(month);
+  const isChosenPruned = status.first_height > 0 && MONTH_PATTERN.test(chosen) && chosen < first.value;
+  if (isChosenPruned) months.push(monthAt(Date.parse(`${chosen}-01T12:00`)));
   return months;
 }
 
-function UnknownMonth({ text }) {
+function UnknownMonth({ text, status }) {
   return html`
     <p class="bad" role="alert">
       The address asks for the month <${Quote} text=${text} />, which is not a month of this node's
       history. Choose a period from the list.
     </p>
-    <${HistoryStart} />`;
+    <${HistoryStart} page=${status} />`;
 }
 
-/** The balances of a month, and what the statement lacks. `page` is its first page. */
-function Coverage({ period, status, page }) {
-  const isMonth = period !== ALL_DATES;
-  const lacksStartOfMonth = isMonth && period.startMs < status.first_time_ms;
-  const isPruned = startsInPrunedBlocks(period, status);
+function PrunedMonth({ period, error }) {
   return html`
-    ${lacksStartOfMonth && html`<p>This statement covers only part of the month.</p>`}
-    ${(lacksStartOfMonth || isPruned) && html`<${HistoryStart} />`}
+    <p class="bad" role="alert">
+      This node cannot show ${period.label}, because its history does not reach back to the start of
+      that month. Choose “All dates” to see the lines that it has.
+    </p>
+    <${HistoryStart} page=${error} />`;
+}
+
+/** The balances of a month, and what the statement lacks. `list` is from `usePagedList`. */
+function Coverage({ period, list: { firstPage: page, lastPage } }) {
+  const isMonth = period !== ALL_DATES;
+  const historyStartMs = useHistoryStartMs(lastPage);
+  // A node refuses a month whose start it has pruned, so only the start of the chain cuts one short.
+  const lacksStart = isMonth ? period.startMs < historyStartMs : lastPage.first_height > 0;
+  const isPartOfMonth = isMonth && lacksStart && historyStartMs < period.endMs;
+  return html`
+    ${isPartOfMonth && html`<p>This statement covers only part of the month.</p>`}
+    ${lacksStart && html`<${HistoryStart} page=${lastPage} />`}
     ${isMonth && page.opening_balance && html`<${Totals} page=${page} />`}
     ${page.is_partial && html`<p class="muted">${PARTIAL_NOTE}</p>`}`;
 }
@@ -182,8 +205,7 @@ function Totals({ page }) {
   const closing = formatAmount(page.closing_balance, page.decimals);
   const note = page.is_partial ? ` so far, at block ${formatNumber(page.to_height)}` : "";
   const began = page.chain_began_ms;
-  let when = began ? ` when this chain began (${formatDateTime(began)})` : "";
-  if (page.omits_pruned_blocks) when = ` before block ${formatNumber(page.from_height)}`;
+  const when = began ? ` when this chain began (${formatDateTime(began)})` : "";
   return html`<p class="muted">Opening balance ${opening}${when}, closing balance ${closing}${note}</p>`;
 }
 

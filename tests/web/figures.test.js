@@ -231,20 +231,6 @@ test("a time that means never is shown as never, and minor units are labelled", 
   await page.close();
 });
 
-test("a node without the early blocks says where its history begins", async () => {
-  const status = await client.request("/v1/status");
-  const json = { ...status, first_height: 4096, first_time_ms: Date.UTC(2026, 5, 15, 12) };
-  const page = await openPage(nodeUrl);
-  await page.route("**/v1/status", (route) => route.fulfill({ json }));
-  const accountPath = `/account/${named("company").address}`;
-  const paths = ["/orders", `/tx/${"0".repeat(64)}`, "/asset/shop/MYR", accountPath];
-  for (const path of paths) {
-    await page.goto(nodeUrl + path);
-    await waitForText(page, /history begins at block 4,096, on 15 Jun 2026/);
-  }
-  await page.close();
-});
-
 test("an account of the genesis is not said to have been registered on this chain", async () => {
   const page = await openPage(`${nodeUrl}/account/${alice.address}`);
   const text = await waitForText(page, /Sponsoring organisation/);

@@ -4,12 +4,15 @@ import { readFileSync } from "node:fs";
 import { after, test } from "node:test";
 import { closeBrowser, openPage, pageErrors, waitForText } from "./browser.js";
 import { startLocalnet } from "./localnet.js";
+import { startProxy } from "./proxy.js";
 
 after(closeBrowser);
 
 const RETENTION_DAYS = 500;
-const { url, client, mbi, keyOf, send } = startLocalnet(after, { retentionS: RETENTION_DAYS * 86_400 });
-const [alice, bob] = await Promise.all(["alice", "bob"].map(keyOf));
+const retentionS = RETENTION_DAYS * 86_400;
+const { url, archiveUrl, client, mbi, keyOf, send } = startLocalnet(after, { retentionS });
+const { first_time_ms: genesisMs } = await client.request("/v1/status");
+const [alice, bob, carol] = await Promise.all(["alice", "bob", "carol"].map(keyOf));
 const YEAR = new Date().getUTCFullYear() + 2;
 const MALAYSIA = { timezoneId: "Asia/Kuala_Lumpur" };
 
@@ -99,19 +102,116 @@ test("no block is drawn with the validators of another epoch", async () => {
   await page.close();
 });
 
-test("a month that is partly pruned shows the lines that remain, and says so", async () => {
+const ACCOUNT = `/account/${alice.address}`;
+const PRUNED_NOTE = /history begins at block 32/;
+const genesisDay = new Date(genesisMs).toISOString().slice(0, 10);
+const GENESIS_NOTE = new RegExp(`This chain began on \\d+ \\w+ ${genesisDay.slice(0, 4)}`);
+
+test("a pruned node warns above the rows of all dates", async () => {
+  // The archive must have the blocks before they are pruned.
+  mbi("wait", "--node", archiveUrl, "--height", String(midJanuary.height));
   mbi("localnet", "advance", `${RETENTION_DAYS - 400 - 13}d`); // Only 5 January is then too old.
   await payUntil("/v1/status", (status) => status.first_height > 0);
-  const page = await openPage(`${url}/account/${alice.address}?month=${YEAR}-01`, MALAYSIA);
-  const text = await waitForText(page, /closing balance/);
-  assert.match(text, /only part of the month\. This node's history begins at block 32.*−11\.00/);
-  assert.match(text, /Opening balance [\d,.]+ before block 32,/);
+  const page = await openPage(url + ACCOUNT, MALAYSIA);
+  assert.match(await waitForText(page, /Counterparty/), /history begins at block 32, on 5 Jan.*Counterparty/);
   const periods = await page.getByLabel("Period").locator("option").allInnerTexts();
   assert.equal(periods.at(-1), `January ${YEAR}`);
-
-  const button = page.getByRole("link", { name: "Download CSV" });
-  const [file] = await Promise.all([page.waitForEvent("download"), button.click()]);
-  assert.match(readFileSync(await file.path(), "utf8"), /-11\.00.*does not retain earlier blocks/s);
   await page.close();
   assert.deepEqual(pageErrors, []);
+});
+
+test("a month whose start is pruned has no lines and no file, and says why", async () => {
+  for (const query of [`month=${YEAR}-01`, `month=${YEAR}-01&asset=transactions`, `month=${YEAR - 1}-12`]) {
+    const page = await openPage(`${url}${ACCOUNT}?${query}`, MALAYSIA);
+    const text = await waitForText(page, PRUNED_NOTE);
+    assert.match(text, /cannot show (January|December).*Choose “All dates”.*use an archive/);
+    assert.doesNotMatch(text, /Download CSV|11\.00/);
+    await page.close();
+  }
+});
+
+/**
+ * Start a proxy that sends the requests that match a pattern to one node, and all others to another.
+ * Return a page, and a function that opens a path in it.
+ */
+async function openPool(context, pattern, matchingUrl, otherUrl) {
+  const { height } = await client.request("/v1/status");
+  mbi("wait", "--node", archiveUrl, "--height", String(height));
+  const proxy = await startProxy(context, otherUrl);
+  proxy.intercept = (request, response, pass) => {
+    proxy.target = pattern.test(request.url) ? matchingUrl : otherUrl;
+    pass();
+  };
+  const page = await openPage(`${proxy.url}/`, { timezoneId: "UTC" });
+  context.after(() => page.close());
+  return { page, open: (path) => page.goto(proxy.url + path) };
+}
+
+test("a month from an archive is whole, although the status is from a pruned node", async (context) => {
+  const { page, open } = await openPool(context, /status/, url, archiveUrl);
+  await open(`${ACCOUNT}?month=${YEAR}-01`);
+  assert.doesNotMatch(await waitForText(page, /closing balance/), /part of the month|began on|history begins/);
+  const button = page.getByRole("link", { name: "Download CSV" });
+  const [file] = await Promise.all([page.waitForEvent("download"), button.click()]);
+  assert.match(readFileSync(await file.path(), "utf8"), /-11\.00.*Period: blocks [1-9]/s);
+});
+
+test("the chain's first month says when the chain began, whichever node sends the status", async (context) => {
+  for (const statusUrl of [archiveUrl, url]) {
+    const { page, open } = await openPool(context, /status/, statusUrl, archiveUrl);
+    for (const asset of ["issuer/MYR", "transactions"]) {
+      await open(`${ACCOUNT}?month=${genesisDay.slice(0, 7)}&asset=${asset}`);
+      assert.match(await waitForText(page, GENESIS_NOTE), /only part of the month/);
+    }
+  }
+});
+
+test("a list says where its own history begins, whichever node sends the status", async (context) => {
+  const legs = [{ giver: alice.address, receiver: bob.address, asset: "issuer/MYR", amount: "1" }];
+  const { now_ms: nowMs } = await client.request("/v1/status");
+  const terms = { salt: 1, legs, witnesses: [carol.address], until_ms: nowMs + 86_400_000 };
+  const { id } = await send("alice", [{ type: "propose_settlement", ...terms }]);
+  const { settlement } = (await client.request(`/v1/transactions/${id}`)).events.at(-1);
+  const idleAccount = `/account/${carol.address}`;
+  for (const [statusUrl, listUrl, note, scope] of [
+    [archiveUrl, url, /history begins at block 32(\.|, on 5 Jan)/, "since block 32"],
+    [url, archiveUrl, GENESIS_NOTE, "on this chain"],
+  ]) {
+    const { page, open } = await openPool(context, /status/, statusUrl, listUrl);
+    for (const path of ["/orders", `/settlement/${settlement}`, `/tx/${"0".repeat(64)}`, idleAccount]) {
+      await open(path);
+      assert.match(await waitForText(page, /history begins|chain began on/), note, path);
+    }
+    await page.locator(".search input").fill("nobody");
+    assert.equal(await page.getByText("No results").innerText(), `No results ${scope}`);
+  }
+});
+
+test("the last page of a statement decides what it lacks", async (context) => {
+  await pay(1, 21);
+  for (const [firstUrl, laterUrl, note, falseNote] of [
+    [archiveUrl, url, PRUNED_NOTE, GENESIS_NOTE],
+    [url, archiveUrl, GENESIS_NOTE, PRUNED_NOTE],
+  ]) {
+    const { page, open } = await openPool(context, /cursor/, laterUrl, firstUrl);
+    await open(ACCOUNT);
+    const button = page.getByRole("button", { name: "Show earlier" });
+    let lineCount = 0;
+    do {
+      await button.click();
+      lineCount += 20;
+      await page.locator(".statement .row-link").nth(lineCount).waitFor();
+    } while (await button.count());
+    await page.locator(".statement ~ p", { hasText: note }).waitFor();
+    assert.doesNotMatch(await page.locator("main").innerText(), falseNote);
+  }
+});
+
+test("the overview does not take a pruned list without transactions for a new network", async () => {
+  const page = await openPage(archiveUrl);
+  const json = { items: [], next_cursor: null, first_height: 32 };
+  await page.route("**/v1/transactions?*", (route) => route.fulfill({ json }));
+  await page.reload();
+  assert.match(await waitForText(page, /Validators/), /No recent transactions/);
+  await page.close();
 });

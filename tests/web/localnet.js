@@ -13,17 +13,19 @@ export function findFreePort(nodeCount) {
 }
 
 /**
- * Start a network of one validator, which prunes its blocks if `retentionS` is given. `after` is the
- * hook that stops it. The result's `mbi` runs a command in its directory.
+ * Start a network of one validator. With `retentionS`, it prunes its blocks, and an observer at
+ * `archiveUrl` keeps them. `after` is the hook that stops the network. The result's `mbi` runs a
+ * command in its directory.
  */
 export function startLocalnet(after, { retentionS } = {}) {
   const cwd = mkdtempSync(join(dirname(process.env.NETWORK), "localnet-"));
-  const port = findFreePort(2);
+  const port = findFreePort(3);
   const url = `http://127.0.0.1:${Number(port) + 1}`;
+  const archiveUrl = `http://127.0.0.1:${Number(port) + 11}`;
   const keys = join(cwd, "localnet", "accounts");
   const env = { ...process.env, MBI_NODE: url, MBI_KEYS: keys };
   const mbi = (...args) => execFileSync(process.env.MBI, args, { cwd, env, stdio: "pipe", encoding: "utf8" });
-  mbi("localnet", "init", "--validators", "1", "--observers", "0", "--port", port);
+  mbi("localnet", "init", "--validators", "1", "--observers", retentionS ? "1" : "0", "--port", port);
   if (retentionS) {
     const file = join(cwd, "localnet/nodes/gov-1/config.toml");
     const table = "[storage]\n";
@@ -41,5 +43,5 @@ export function startLocalnet(after, { retentionS } = {}) {
     const key = await keyOf(name);
     return client.send(key, key.address, operations, options);
   }
-  return { url, client, mbi, keyOf, send };
+  return { url, archiveUrl, client, mbi, keyOf, send };
 }

@@ -55,7 +55,7 @@ function Overview() {
   const payment = useTestPayment();
   if (!network || !status || !list.items) return html`<${LoadingOrError} error=${list.error} />`;
 
-  const isHistoryComplete = !list.loadMore && !status.first_height;
+  const isHistoryComplete = !list.loadMore && list.lastPage.first_height === 0;
   const isNewNetwork = list.items.length === 0 && isHistoryComplete && !isStalled;
   const height = blocks[0]?.height ?? 0;
   const { title, lead } = headline({ network, status, isNewNetwork, height });

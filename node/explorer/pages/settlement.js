@@ -27,7 +27,8 @@ export default function SettlementPage({ id }) {
   const encodedId = encodeURIComponent(id);
   const { data, error } = useResource(`/v1/settlements/${encodedId}`, refreshKey);
   const historyPath = `/v1/history/settlement/${encodedId}?limit=100`;
-  const history = useResource(historyPath, refreshKey, requestAll).data?.items.toReversed() ?? [];
+  const { data: newestFirst } = useResource(historyPath, refreshKey, requestAll);
+  const history = newestFirst?.items.toReversed() ?? [];
   if (!data) return html`<${LoadingOrError} error=${error} />`;
 
   const { settlement, parties, organisations, decimals } = data;
@@ -74,7 +75,7 @@ export default function SettlementPage({ id }) {
         ${settlement.legs && transfers}
         <${Section} title="History">
           <${TransactionList} transactions=${history} lastColumn=${dateColumn} pageSubject=${settlement.id} />
-          <${HistoryStart} />
+          ${newestFirst && html`<${HistoryStart} page=${newestFirst.lastPage} />`}
         <//>
       </div>
       <aside>

@@ -60,7 +60,8 @@ export default function TransactionPage({ id }) {
   const block = useResource(isInBlock ? `/v1/blocks/${transaction.height}` : null).data;
   const problem = useResource(transaction?.code ? `/v1/problems/${transaction.code}` : null).data;
   if (!transaction || !network || !nodeStatus) return html`<${LoadingOrError} error=${error} />`;
-  if (transaction.status === "unknown") return html`<${UnknownTransaction} />`;
+  if (transaction.status === "unknown")
+    return html`<${UnknownTransaction} transaction=${transaction} />`;
 
   const { tone, label } = STATUSES[transaction.status];
   // The node keeps only the outcome of a rejected or expired transaction, not its contents.
@@ -106,7 +107,7 @@ export default function TransactionPage({ id }) {
     </div>`;
 }
 
-function UnknownTransaction() {
+function UnknownTransaction({ transaction }) {
   return html`
     <h1>This node has no record of this transaction</h1>
     <${StatusLabel}>Unknown<//>
@@ -115,7 +116,7 @@ function UnknownTransaction() {
       pending only at other nodes. It is not in any block that this node has. If this chain
       continues an export, only the old chain knows the earlier transactions, even those that paid.
     </p>
-    <${HistoryStart} />`;
+    <${HistoryStart} page=${transaction} />`;
 }
 
 /** Explain what the status means for the sender, and what to do next. */
