@@ -219,6 +219,31 @@ for (const [path, { area, mismatch }] of Object.entries(FILE_CHECKS)) {
   });
 }
 
+test("the renewal of a verdict does not overtake a file that was just dropped", async () => {
+  const page = await openPage(`${nodeUrl}/verify`);
+  await verdicts(page, "degree");
+  await page.evaluate(async () => {
+    const { live } = await import("/explorer/live.js");
+    const dataTransfer = new DataTransfer();
+    dataTransfer.items.add(new File(["forged"], "forged.txt"));
+    // The next redraw finds an unconfirmed poll, and the drop follows before the next frame.
+    const observer = new MutationObserver(() => {
+      observer.disconnect();
+      dispatchEvent(new DragEvent("drop", { dataTransfer }));
+    });
+    observer.observe(document.querySelector(".site-footer"), { subtree: true, characterData: true });
+    Object.defineProperty(live, "unconfirmedPolls", {
+      get: () => Number(live.status.name === "other"),
+      set() {},
+    });
+  });
+  const status = await (await fetch(`${nodeUrl}/v1/status`)).json();
+  await page.route("**/v1/status", (route) => route.fulfill({ json: { ...status, name: "other" } }));
+  await page.getByText("Served by node other").waitFor();
+  assert.equal(await page.locator("#result .verdict").innerText(), "Unknown document");
+  await page.close();
+});
+
 test("a title's verdict ends when the title is removed from the register", async () => {
   const page = await openPage(`${nodeUrl}/asset/${TITLE}`);
   await page.locator("#file").setInputFiles(fileOf("deed.txt", "degree"));

@@ -1,6 +1,6 @@
 // The page on which anyone can check a document, such as a degree. It shows which organisations
 // have attested the file (declared it genuine), and whether their attestations are still valid.
-import { html, useEffect } from "../vendor/preact-htm.js";
+import { html, useLayoutEffect } from "../vendor/preact-htm.js";
 import { NODE_URL, useResource } from "../api.js";
 import { verifyDocument } from "../client/attestations.js";
 import { Client, hashFile } from "../client/mbi.js";
@@ -27,7 +27,8 @@ export default function VerifyPage() {
   const { attempt, start } = useFileCheck(checkHash);
   const { unconfirmedPolls } = useLive();
   // A verdict must not outlive its chain, so it is renewed if the chain may have changed unseen.
-  useEffect(() => {
+  // A normal effect would wait for the next frame, and overtake a file that is dropped before then.
+  useLayoutEffect(() => {
     if (attempt?.result) start([attempt.file]);
   }, [unconfirmedPolls]);
 
