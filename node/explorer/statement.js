@@ -194,9 +194,11 @@ function groupByDate(lines) {
 function Select({ label, options, value, onSelect }) {
   const isListed = options.some((option) => option.value === value);
   const onChange = (event) => onSelect(event.target.value);
+  // At each redraw, Preact rewrites an option that has children. Firefox then forgets the keyboard's
+  // place in the open list. The property `text` is written only when it changes.
   return html`<select class="field" aria-label=${label} value=${value} onChange=${onChange}>
-    ${!isListed && html`<option value=${value} disabled>${value}</option>`}
-    ${options.map((option) => html`<option value=${option.value}>${option.label}</option>`)}
+    ${!isListed && html`<option value=${value} text=${value} disabled />`}
+    ${options.map((option) => html`<option value=${option.value} text=${option.label} />`)}
   </select>`;
 }
 

@@ -215,3 +215,18 @@ test("the overview does not take a pruned list without transactions for a new ne
   assert.match(await waitForText(page, /Validators/), /No recent transactions/);
   await page.close();
 });
+
+test("a redraw leaves the options of the filters untouched", async () => {
+  const page = await openPage(`${url}${ACCOUNT}?month=unlisted`);
+  const changes = await page.locator(".filters").evaluateHandle((form) => {
+    const types = [];
+    const observer = new MutationObserver((records) => types.push(...records.map(({ type }) => type)));
+    observer.observe(form, { subtree: true, attributes: true, childList: true, characterData: true });
+    return types;
+  });
+  const before = await page.locator(".figures strong").first().innerText();
+  await pay(1);
+  await page.locator(".figures", { hasNotText: before }).waitFor();
+  assert.deepEqual(await changes.jsonValue(), []);
+  await page.close();
+});
