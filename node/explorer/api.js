@@ -169,35 +169,36 @@ function createLoader(path, load, onResult) {
  *   is undefined until the first page arrives. `loadMore` appends the next page, and is null at
  *   the end of the list. `refresh` returns to the first page, and is null while the list is current.
  *   `firstPage` and `lastPage` are whole responses, for the fields that describe the list.
- *   `togglePause` changes `isPaused`.
+ *   `togglePause` changes `isPaused`. The list holds still while the pointer moves over rows.
+ *   `unheld` is the same list without that delay, for everything that is not drawn as rows.
  */
 export function usePagedList(path, refreshKey) {
   const [frozen, setFrozen] = useVisitState(path, null);
   const { data: latestPage, error } = useResource(path, refreshKey);
-  const steady = useSteady(
-    { pages: [latestPage], refreshKey, isPaused: false },
-    { key: `${path} ${Boolean(latestPage)} ${Boolean(frozen)}` },
-  );
-  if (!latestPage) return { items: undefined, error, loadMore: null, refresh: null };
+  const latest = { pages: [latestPage], refreshKey, isPaused: false };
+  const steady = useSteady(latest, { key: `${path} ${Boolean(latestPage)} ${Boolean(frozen)}` });
 
-  const shown = frozen ?? steady;
-  const { pages, isPaused } = shown;
-  const cursor = pages.at(-1).next_cursor;
-  async function loadMore() {
-    const page = await request(`${path}&cursor=${cursor}`);
-    setFrozen({ ...shown, pages: [...pages, page] });
+  function toList(shown) {
+    if (!latestPage) return { items: undefined, error, loadMore: null, refresh: null };
+    const { pages, isPaused } = shown;
+    const cursor = pages.at(-1).next_cursor;
+    async function loadMore() {
+      const page = await request(`${path}&cursor=${cursor}`);
+      setFrozen({ ...shown, pages: [...pages, page] });
+    }
+    // The key alone is not enough, because a list can be frozen while its reload is under way.
+    const isOutdated =
+      frozen !== null &&
+      (frozen.refreshKey !== refreshKey || JSON.stringify(pages[0]) !== JSON.stringify(latestPage));
+    return {
+      items: pages.flatMap((page) => page.items),
+      firstPage: pages[0],
+      lastPage: pages.at(-1),
+      loadMore: cursor ? loadMore : null,
+      refresh: isOutdated ? () => setFrozen(null) : null,
+      isPaused,
+      togglePause: () => setFrozen(isPaused ? null : { ...shown, isPaused: true }),
+    };
   }
-  // The key alone is not enough, because a list can be frozen while its reload is under way.
-  const isOutdated =
-    frozen !== null &&
-    (frozen.refreshKey !== refreshKey || JSON.stringify(pages[0]) !== JSON.stringify(latestPage));
-  return {
-    items: pages.flatMap((page) => page.items),
-    firstPage: pages[0],
-    lastPage: pages.at(-1),
-    loadMore: cursor ? loadMore : null,
-    refresh: isOutdated ? () => setFrozen(null) : null,
-    isPaused,
-    togglePause: () => setFrozen(isPaused ? null : { ...shown, isPaused: true }),
-  };
+  return { ...toList(frozen ?? steady), unheld: toList(frozen ?? latest) };
 }

@@ -52,6 +52,13 @@ export async function waitForText(page, pattern) {
   return (await main.innerText()).replace(/\s+/g, " ");
 }
 
+/** Runs in the page. The clock of its waits then stands almost still, until `skipMs` moves it. */
+export function stopClock() {
+  let timeMs = performance.now();
+  performance.now = () => (timeMs += 0.001);
+  window.skipMs = (ms) => (timeMs += ms);
+}
+
 /** The width of A4 with margins of 15 mm, in CSS pixels. */
 const PAPER_WIDTH = 680;
 

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { Client, newKey } from "../../clients/js/mbi.js";
-import { accounts, assertAccessible, closeBrowser, nodeUrl, openPage } from "./browser.js";
+import { accounts, assertAccessible, closeBrowser, nodeUrl, openPage, stopClock } from "./browser.js";
 
 after(closeBrowser);
 
@@ -180,5 +180,86 @@ test("a history names its own settlement, and its own leg among many", async () 
 test("a title's label says only what was checked", async () => {
   const page = await openPage(`${nodeUrl}/asset/issuer/ACRES:GIFT`);
   assert.equal(await page.locator("h1 + .label").innerText(), "No charges or caveats");
+  await page.close();
+});
+
+/** Move the pointer over a row, and make the page's rows hold still from then on. */
+async function holdRows(page) {
+  await page.evaluate(stopClock);
+  await page.locator("tbody a").first().hover();
+}
+
+/** Lock alice's share of a title in a settlement, and return the settlement's id. */
+async function lockShare(asset) {
+  const legs = [{ giver: alice.address, receiver: bob.address, asset, amount: "1" }];
+  const terms = { salt: 5, legs, witnesses: [dave.address], until_ms: Date.now() + 600_000 };
+  const id = await send(alice, { type: "propose_settlement", ...terms });
+  return (await new Client(nodeUrl).request(`/v1/transactions/${id}`)).events.at(-1).settlement;
+}
+
+/** Make each page of the matching lists end after one item, so that a short list has "Show more". */
+function shortenPages(page, pattern) {
+  return page.route(pattern, (route) => {
+    return route.continue({ url: route.request().url().replace("limit=100", "limit=1") });
+  });
+}
+
+test("the pointer does not delay the balance of an account with many titles", async () => {
+  const page = await openPage(nodeUrl);
+  await Promise.all([page.waitForResponse(/type=fungible/), page.goto(`${nodeUrl}/account/${carol.address}`)]);
+  await page.getByRole("button", { name: "Show more titles" }).waitFor();
+  await holdRows(page);
+  const before = await page.locator(".figures strong").first().innerText();
+  await send(alice, transfer(carol, alice.asset));
+  await page.locator(".figures", { hasNotText: before }).waitFor();
+  await page.close();
+});
+
+test("after Show more, a balance names the block at which it was read", async () => {
+  const policy = { holder_authorisation: false, memo_required: false };
+  const coin = { asset: "issuer/COIN", name: "Coin", asset_class: "e_money", decimals: 0, policy };
+  const mint = { type: "mint", asset: coin.asset, to: carol.address, amount: "1" };
+  await send(issuer, { type: "create_asset", issuer: issuer.address, ...coin }, mint);
+  const page = await openPage(nodeUrl);
+  await shortenPages(page, /type=fungible/);
+  await page.goto(`${nodeUrl}/account/${carol.address}?asset=issuer/MYR`);
+  await page.getByRole("button", { name: "Show more other balances" }).click();
+  await page.locator("aside .amount ~ .memo").waitFor();
+  const before = await page.locator(".figures").innerText();
+  const id = await send(alice, transfer(carol, alice.asset));
+  await page.locator(`a[href="tx/${id}"]`).waitFor();
+  assert.equal(await page.locator(".figures").innerText(), before);
+  await page.close();
+});
+
+test("the pointer holds a title's owners still, but not its state", async () => {
+  const title = await registerTitle("HELD");
+  const page = await openPage(`${nodeUrl}/asset/${title}`);
+  await page.getByText("No charges or caveats").waitFor();
+  await holdRows(page);
+  await lockShare(title);
+  await page.getByText("Locked by a settlement").waitFor();
+  assert.doesNotMatch(await page.locator("tbody").innerText(), /locked/);
+  await page.close();
+});
+
+test("after Show more, a title's state is marked once it is outdated", async () => {
+  const title = await registerTitle("SHARED", "2");
+  await send(alice, transfer(bob, title));
+  const page = await openPage(nodeUrl);
+  await shortenPages(page, /holders/);
+  await page.goto(`${nodeUrl}/asset/${title}`);
+  async function showBothOwners() {
+    await page.getByRole("button", { name: "Show more owners" }).click();
+    await page.locator("tbody tr").nth(1).waitFor();
+  }
+  await showBothOwners();
+  const settlement = await lockShare(title);
+  await page.getByText("The list of owners is outdated, so some shares may be locked").waitFor();
+
+  await page.reload();
+  await showBothOwners();
+  await send(dave, { type: "cancel_settlement", settlement });
+  await page.getByText(/^Partly locked .* \(outdated, as of block/).waitFor();
   await page.close();
 });

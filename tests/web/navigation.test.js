@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { Client, newKey } from "../../clients/js/mbi.js";
-import { accounts, closeBrowser, nodeUrl, openPage, pageErrors, waitForText } from "./browser.js";
+import { accounts, closeBrowser, nodeUrl, openPage, pageErrors, stopClock, waitForText } from "./browser.js";
 
 after(closeBrowser);
 
@@ -16,13 +16,6 @@ async function pay(amount) {
 }
 
 await Promise.all(Array.from({ length: 55 }, () => pay(1)));
-
-/** Runs in the page. The clock of its waits then stands almost still, until `skipMs` moves it. */
-function stopClock() {
-  let timeMs = performance.now();
-  performance.now = () => (timeMs += 0.001);
-  window.skipMs = (ms) => (timeMs += ms);
-}
 
 /** Make a payment, wait until the page has loaded and could have drawn it, and return its link. */
 async function payAndLetPageLoad(page, listPath) {

@@ -22,7 +22,7 @@ export default function AccountPage({ id }) {
   const { data, error } = useResource(`/v1/accounts/${encodeURIComponent(id)}`, useRefreshKey());
   // The account's own response has only the start of a long list, which is then loaded separately.
   const useLongList = (isLong, path) =>
-    usePagedList(isLong ? `/v1/accounts/${id}/${path}` : null, data?.height);
+    usePagedList(isLong ? `/v1/accounts/${id}/${path}` : null, data?.height).unheld;
   const balanceList = useLongList(data?.has_more_balances, "balances?type=fungible&limit=100");
   const titleList = useLongList(data?.has_more_balances, "balances?type=title&limit=20");
   const lockedList = useLongList(data?.has_more_locked, "locked?limit=20");
@@ -39,6 +39,8 @@ export default function AccountPage({ id }) {
   const lockedAmounts = data.has_more_locked ? (lockedList.items ?? []) : data.locked;
   // The largest balance is shown at the top, and the rest at the side.
   const [mainBalance, ...otherBalances] = balances;
+  // A long list is read at a block of its own, and stays at that block after "Show more".
+  const balanceHeight = balanceList.firstPage?.height ?? height;
   const mayHaveBalance = data.has_more_balances && (!balanceList.items || balanceList.loadMore);
   const isSuspended = account.status === "suspended";
 
@@ -51,7 +53,7 @@ export default function AccountPage({ id }) {
         ${data.is_frozen && html`<${FreezeNotice} account=${account} />`}
       </div>
       <dl class="figures">
-        ${mainBalance && html`<${BalanceFigures} balance=${mainBalance} height=${height} />`}
+        ${mainBalance && html`<${BalanceFigures} balance=${mainBalance} height=${balanceHeight} />`}
         ${!mainBalance && !mayHaveBalance && html`<div><dt>Balance</dt><dd>No funds</dd></div>`}
       </dl>
     </div>

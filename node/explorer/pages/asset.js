@@ -63,7 +63,7 @@ export default function AssetPage({ id }) {
   if (isTitle) introduction = `A title in “${asset.name}” (${id.split(":")[0]}), registered by`;
   if (isRegister) introduction = "A register of titles, kept by";
   const emptyHistory = isRegister ? "Each title has its own history." : "No transactions found.";
-  const titleStatus = isTitle && describeTitleStatus(asset, encumbrances, holders);
+  const titleStatus = isTitle && describeTitleStatus(asset, encumbrances, holders.unheld);
 
   return html`
     <h1>${isTitle ? titleReference(id) : `${asset.name} (${id})`}</h1>
@@ -109,9 +109,14 @@ function describeTitleStatus(title, encumbrances, holders) {
   const owners = holders.items ?? [];
   const lockedShares = owners.reduce((sum, owner) => sum + BigInt(owner.locked), 0n);
   const areAllOwnersLoaded = holders.items !== undefined && holders.loadMore === null;
+  const areOwnersOutdated = holders.refresh !== null;
   if (lockedShares > 0n) {
     const extent = lockedShares < BigInt(title.supply) ? "Partly locked" : "Locked";
-    return { tone: "", text: `${extent} by a settlement or a court order` };
+    const age = areOwnersOutdated ? ` (outdated, as of block ${formatNumber(holders.firstPage.height)})` : "";
+    return { tone: "", text: `${extent} by a settlement or a court order${age}` };
+  }
+  if (areOwnersOutdated) {
+    return { tone: "", text: "The list of owners is outdated, so some shares may be locked" };
   }
   if (!areAllOwnersLoaded) {
     return { tone: "", text: "Not all owners are loaded, so some shares may be locked" };
