@@ -1,5 +1,5 @@
 // The statement on an account's page: its debits and credits, with filters and a CSV download.
-import { html, useState } from "./vendor/preact-htm.js";
+import { html, useRef, useState } from "./vendor/preact-htm.js";
 import { usePagedList } from "./api.js";
 import { Account, HistoryStart, ListEnd, Quote, Section, useHistoryStartMs } from "./components.js";
 import {
@@ -38,7 +38,7 @@ export function Statement({ address, height, balances, status }) {
     { value: ALL_ASSETS, label: "All assets" },
     { value: ALL_TRANSACTIONS, label: "All activity" },
   ];
-  const periodOptions = [ALL_DATES, ...monthsOfHistory(status, filters.month)];
+  const periodOptions = [ALL_DATES, ...useMonthsOfHistory(status, filters.month)];
   const period = periodOptions.find(({ value }) => value === filters.month);
   // The URL can also name a title or an asset that is not listed. The node reports an unknown one.
   const assetLabel = assetOptions.find(({ value }) => value === filters.asset)?.label ?? filters.asset;
@@ -46,7 +46,8 @@ export function Statement({ address, height, balances, status }) {
   const showsTransactions = filters.asset === ALL_TRANSACTIONS;
   const query = period && buildQuery(showsTransactions ? ALL_ASSETS : filters.asset, period);
   const route = showsTransactions ? "transactions" : "statement";
-  const list = usePagedList(period ? `/v1/accounts/${address}/${route}?limit=20&${query}` : null, height);
+  const path = period ? `/v1/accounts/${address}/${route}?limit=20&${query}` : null;
+  const list = usePagedList(path, height);
 
   const downloadLink = html`
     <a class="button quiet" href="v1/accounts/${address}/statement.csv?${query}" download>
@@ -71,10 +72,11 @@ export function Statement({ address, height, balances, status }) {
   // The warning above the rows is not repeated below them, unless a later page has changed it.
   const firstHeight = list.firstPage?.first_height;
   const hasWarned = firstHeight > 0 && firstHeight === list.lastPage.first_height;
+  const endsWithNote = period === ALL_DATES && !hasWarned;
   const isMonthPruned = period !== ALL_DATES && list.error?.code === "pruned";
   const ending = isMonthPruned
     ? html`<${PrunedMonth} period=${period} error=${list.error} />`
-    : html`<${ListEnd} list=${list} label="Show earlier" isHistory=${period === ALL_DATES && !hasWarned} />`;
+    : html`<${ListEnd} key=${path} list=${list} label="Show earlier" isHistory=${endsWithNote} />`;
 
   return html`<${Section} title="Statement" note=${list.items && downloadLink}>
     <form class="filters">
@@ -137,8 +139,11 @@ function monthAt(timeMs) {
  * Return an option for each month of the node's history, newest first. The `chosen` month is included
  * even if that node has pruned it, because the statement may come from another node.
  */
-function monthsOfHistory(status, chosen) {
-  const first = monthAt(status.first_time_ms);
+function useMonthsOfHistory(status, chosen) {
+  // The next status may be from a node with a shorter history, and must not change an open list.
+  const earliestMs = useRef(Infinity);
+  earliestMs.current = Math.min(earliestMs.current, status.first_time_ms);
+  const first = monthAt(earliestMs.current);
   const latestMs = Math.max(status.now_ms, status.time_ms);
   const months = [];
   for (let month = first; month.startMs <= latestMs; month = monthAt(month.endMs)) months.unshift(month);
@@ -160,7 +165,7 @@ function PrunedMonth({ period, error }) {
   return html`
     <p class="bad" role="alert">
       This node cannot show ${period.label}, because its history does not reach back to the start of
-      that month. Choose “All dates” to see the lines that it has.
+      that month. Choose “All dates” to see all lines that this node has.
     </p>
     <${HistoryStart} page=${error} />`;
 }

@@ -230,3 +230,23 @@ test("a redraw leaves the options of the filters untouched", async () => {
   assert.deepEqual(await changes.jsonValue(), []);
   await page.close();
 });
+
+test("the months stay listed when the next status is from a pruned node", async (context) => {
+  const proxy = await startProxy(context, archiveUrl);
+  const page = await openPage(proxy.url + ACCOUNT);
+  const before = await page.getByLabel("Period").innerText();
+  proxy.target = url;
+  await page.getByText("Served by node gov-1").waitFor();
+  assert.equal(await page.getByLabel("Period").innerText(), before);
+  await page.close();
+});
+
+test("the error of a month's later page does not stay under another period", async (context) => {
+  const { page, open } = await openPool(context, /cursor/, url, archiveUrl);
+  await open(`${ACCOUNT}?month=${YEAR}-01`);
+  await page.getByRole("button", { name: "Show earlier" }).click();
+  await page.locator("main [role=alert]").waitFor();
+  await page.getByLabel("Period").selectOption({ label: "All dates" });
+  await waitForText(page, /Period: All dates/);
+  assert.equal(await page.locator("main [role=alert]").count(), 0);
+});
