@@ -12,6 +12,10 @@ The size is measured in transaction *weight*, an estimate of CPU time (``ledger.
 also shrinks when a block that this node proposed is slow to execute, because every later
 transaction has to wait for that execution.
 
+**Fixed delay.** Long links, slow disks and slow signers delay a block of any size, so smaller
+blocks would only lower the throughput. The node estimates this delay from its own recent blocks,
+and gives its own blocks that much more time, the *allowance*, when it judges them as fast or slow.
+
 **Batching delay.** Every block has a fixed cost on each validator, about that of 50 to 60
 transactions. That cost matters only on a busy machine, where blocks are slow to execute. The leader
 therefore waits in proportion to recent execution times before it builds the next block (ADR 0022).
@@ -25,7 +29,9 @@ from __future__ import annotations
 import math
 import time
 from collections import OrderedDict, deque
-from statistics import fmean
+from collections.abc import Sequence
+from itertools import combinations
+from statistics import fmean, median_low
 from typing import Final, NamedTuple
 
 from consensus.messages import Proposal
@@ -37,10 +43,11 @@ from node.blocks.pool import BlockPool, PoolBlock
 from node.core.shared import Core
 
 FAST_BLOCK_S: Final = 0.2
-"""Time from proposal to notarization below which the size limit may grow."""
+"""Time from proposal to notarization, less the allowance, below which the size limit may grow."""
 SLOW_BLOCK_S: Final = 0.4
-"""Time from proposal to notarization above which the size limit shrinks. A validator that is twice
-as slow can still validate the block and propose the next one within the leader timeout of 0.8 s."""
+"""Time from proposal to notarization, less the allowance, above which the size limit shrinks. A
+validator that is twice as slow can still validate the block and propose the next one within the
+leader timeout of 0.8 s."""
 SLOW_EXECUTION_S: Final = 0.17
 """Execution time above which the size limit shrinks. A new transaction may have to wait for the
 execution of up to three blocks."""
@@ -53,6 +60,17 @@ WEIGHT_MIN: Final = 10_000
 """Smallest size limit. Below it, the fixed cost of a block exceeds the cost of its transactions."""
 TRACKED_VIEWS_MAX: Final = 64
 """Number of recent views whose proposal time is remembered."""
+
+ALLOWANCE_S_MAX: Final = 0.6
+"""Largest allowance, because a faulty validator whose vote is needed can inflate the fixed delay.
+Together with ``SLOW_BLOCK_S`` and the leader timeout, it stays below the view timeout of 2 s."""
+SAMPLES_KEPT: Final = 5
+"""Number of this node's recent blocks from which the time per unit of weight is estimated."""
+SAMPLES_MIN: Final = 3
+"""A delay counts as fixed only if this many own blocks in a row had it, which excludes a pause."""
+WEIGHT_RATIO_MIN: Final = 1.2
+"""Two blocks are compared only if their weights differ by more than this factor. Otherwise the
+difference in time is mostly noise. One step of the size limit's growth is enough."""
 
 EXECUTIONS_KEPT: Final = 4
 """Number of recent block execution times that are averaged. It is small so that the batching delay
@@ -72,6 +90,32 @@ class _TrackedProposal(NamedTuple):
     """Monotonic time at which this node sent or received the proposal."""
     header: Header
     is_own: bool
+
+
+class _Sample(NamedTuple):
+    """The weight of one of this node's blocks, and its time from proposal to notarization."""
+
+    weight: int
+    elapsed_s: float
+
+
+def _estimate_fixed_delay_s(samples: Sequence[_Sample]) -> float:
+    """Return the part of the latest blocks' time that their weight does not explain.
+
+    The samples are in order of time. The time per unit of weight is the median of the slopes
+    between them (the Theil-Sen estimator). If all have about the same weight, their whole time
+    counts as fixed. Under load the limit then grows, and the larger block shows the true slope.
+    """
+    if len(samples) < SAMPLES_MIN:
+        return 0.0
+    slopes = [
+        (larger.elapsed_s - smaller.elapsed_s) / (larger.weight - smaller.weight)
+        for smaller, larger in combinations(sorted(samples), 2)
+        if larger.weight > WEIGHT_RATIO_MIN * smaller.weight
+    ]
+    slope = max(0.0, median_low(slopes)) if slopes else 0.0
+    delays_s = [sample.elapsed_s - slope * sample.weight for sample in samples]
+    return max(0.0, min(delays_s[-SAMPLES_MIN:]))
 
 
 class BlockSizer:
@@ -94,6 +138,7 @@ class BlockSizer:
         self._proposals: OrderedDict[View, _TrackedProposal] = OrderedDict()
         self._execution_times_s = deque([0.0], maxlen=EXECUTIONS_KEPT)
         self._was_execution_slow = False
+        self._samples: deque[_Sample] = deque(maxlen=SAMPLES_KEPT)
 
     @property
     def target_weight(self) -> int:
@@ -201,7 +246,9 @@ class BlockSizer:
             self._shrink_if_slow(proposal, now_s)
 
     def _shrink_if_slow(self, proposal: _TrackedProposal, now_s: float) -> None:
-        if proposal.is_own and now_s - proposal.proposed_s > SLOW_BLOCK_S:
+        is_slow = now_s - proposal.proposed_s > SLOW_BLOCK_S + self._allowance_s(proposal)
+        could_be_smaller = self._weight(proposal) > WEIGHT_MIN
+        if proposal.is_own and is_slow and could_be_smaller:
             self._size_limit = max(WEIGHT_MIN, self.target_weight // 2)
 
     def _on_view_ended(self, view: View, now_s: float) -> None:
@@ -215,14 +262,24 @@ class BlockSizer:
             return
         elapsed_s = now_s - proposal.proposed_s
         self._core.metrics.stage_seconds.labels("notarization").observe(elapsed_s)
+        weight = self._weight(proposal)
+        if proposal.is_own:
+            # Tiny blocks count as equal, because a slope between them would be only noise.
+            self._samples.append(_Sample(weight=max(weight, WEIGHT_MIN), elapsed_s=elapsed_s))
         self._shrink_if_slow(proposal, now_s)
         limit = self.target_weight
         network_limit = self._core.state.parameters.block_weight_max
-        if elapsed_s < FAST_BLOCK_S and self._may_grow(proposal.header):
+        is_fast = elapsed_s < FAST_BLOCK_S + self._allowance_s(proposal)
+        is_large = weight > limit // 2
+        if is_fast and is_large and not self._was_execution_slow:
             self._size_limit = min(network_limit, limit + limit // 4 + 1)
 
-    def _may_grow(self, header: Header) -> bool:
-        """Return whether the block used over half of the limit and the last execution was fast."""
-        block = self._pool.get(block_hash(self._core.chain_id, header))
-        is_large = block is not None and block.weight > self.target_weight // 2
-        return is_large and not self._was_execution_slow
+    def _allowance_s(self, proposal: _TrackedProposal) -> float:
+        # Another leader's block is timed from its arrival, which leaves out a part of the delay.
+        if not proposal.is_own:
+            return 0.0
+        return min(ALLOWANCE_S_MAX, _estimate_fixed_delay_s(self._samples))
+
+    def _weight(self, proposal: _TrackedProposal) -> int:
+        block = self._pool.get(block_hash(self._core.chain_id, proposal.header))
+        return 0 if block is None else block.weight

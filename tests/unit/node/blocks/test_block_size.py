@@ -14,8 +14,10 @@ from ledger.values import ZERO_DIGEST, View
 from ledger.weight import BLOCK_WEIGHT_MAX
 from node.blocks import block_size
 from node.blocks.block_size import (
+    ALLOWANCE_S_MAX,
     EXECUTIONS_KEPT,
     FAST_BLOCK_S,
+    SAMPLES_KEPT,
     SLOW_BLOCK_S,
     SLOW_EXECUTION_S,
     WEIGHT_INITIAL,
@@ -31,6 +33,7 @@ from tests.support.node import make_core
 SLOW = SLOW_BLOCK_S + 0.1
 FAST = FAST_BLOCK_S / 2
 INTERVAL_MS = 50
+PAYMENT_WEIGHT = 150
 NET = Net()
 
 
@@ -70,6 +73,23 @@ class Leader:
         self.block_sizer.on_effects(ended, View(self.view))
         return self.block_sizer.target_weight
 
+    def run_full_blocks(self, count: int, fixed_s: float, payment_s: float = 0.0) -> list[int]:
+        """Propose full blocks, and return the size limit after each of them.
+
+        A block takes ``fixed_s``, plus ``payment_s`` for each payment. As in the mempool's
+        selection, it exceeds the limit by up to one payment.
+        """
+        limits = []
+        for _ in range(count):
+            payments = self.block_sizer.target_weight // PAYMENT_WEIGHT + 1
+            limits.append(self.run_view(fixed_s + payments * payment_s, payments * PAYMENT_WEIGHT))
+        return limits
+
+    def run_empty_blocks(self, seconds: float, *, is_own: bool = True, fails: bool = False) -> None:
+        """Simulate as many views with an empty block as the sizer remembers."""
+        for _ in range(SAMPLES_KEPT):
+            self.run_view(seconds, 0, is_own=is_own, fails=fails)
+
     def batching_delay_s(self, execution_s: float) -> float:
         """Record this execution time for several blocks, and return the resulting delay."""
         for _ in range(EXECUTIONS_KEPT):
@@ -87,8 +107,90 @@ def leader(monkeypatch: pytest.MonkeyPatch) -> Leader:
 
 
 def test_slow_blocks_shrink_the_size_limit_down_to_a_minimum(leader: Leader) -> None:
-    assert leader.run_view(SLOW, 1) == WEIGHT_INITIAL // 2
-    assert [leader.run_view(SLOW, 0) for _ in range(20)][-1] == WEIGHT_MIN
+    limits = leader.run_full_blocks(20, fixed_s=SLOW + ALLOWANCE_S_MAX)
+    assert (limits[0], limits[-1]) == (WEIGHT_INITIAL // 2, WEIGHT_MIN)
+
+
+def test_a_slow_block_that_could_not_be_smaller_leaves_the_limit_unchanged(leader: Leader) -> None:
+    assert leader.run_view(SLOW, WEIGHT_MIN) == WEIGHT_INITIAL
+
+
+@pytest.mark.parametrize("fixed_s", [0.22, 0.3, 0.45, ALLOWANCE_S_MAX])
+def test_the_limit_grows_under_a_fixed_delay_with_load_from_the_first_block(
+    leader: Leader, fixed_s: float
+) -> None:
+    limits = leader.run_full_blocks(20, fixed_s, payment_s=0.00002)
+    assert min(limits) >= WEIGHT_INITIAL // 4
+    assert limits[-1] == BLOCK_WEIGHT_MAX
+
+
+@pytest.mark.parametrize("fixed_s", [0.3, ALLOWANCE_S_MAX])
+def test_the_limit_leaves_its_minimum_under_a_fixed_delay(leader: Leader, fixed_s: float) -> None:
+    assert leader.run_full_blocks(10, fixed_s=5.0)[-1] == WEIGHT_MIN
+    assert leader.run_full_blocks(25, fixed_s)[-1] == BLOCK_WEIGHT_MAX
+
+
+def test_the_allowance_keeps_a_view_within_its_timeout(leader: Leader) -> None:
+    time_left_s = (Timing().view_ms - Timing().lead_ms) / 1000
+    leader.run_empty_blocks(time_left_s)
+    assert leader.run_view(time_left_s, WEIGHT_INITIAL) == WEIGHT_INITIAL // 2
+
+
+def test_the_allowance_applies_only_to_this_nodes_own_blocks(leader: Leader) -> None:
+    leader.run_empty_blocks(SLOW)
+    assert leader.run_view(SLOW, WEIGHT_INITIAL, is_own=False) == WEIGHT_INITIAL
+    assert leader.run_view(SLOW, WEIGHT_INITIAL) > WEIGHT_INITIAL
+
+
+@pytest.mark.parametrize(("is_own", "fails"), [(False, False), (True, True)])
+def test_other_leaders_and_nullified_views_give_no_allowance(
+    leader: Leader, is_own: bool, fails: bool
+) -> None:
+    leader.run_empty_blocks(SLOW, is_own=is_own, fails=fails)
+    assert leader.run_view(SLOW, WEIGHT_INITIAL) == WEIGHT_INITIAL // 2
+
+
+@pytest.mark.parametrize("is_first_block", [False, True])
+def test_one_pause_gives_no_allowance(leader: Leader, is_first_block: bool) -> None:
+    if not is_first_block:
+        leader.run_empty_blocks(0.01)
+    leader.run_view(5.0, 0)
+    assert leader.run_view(SLOW, WEIGHT_INITIAL) == WEIGHT_INITIAL // 2
+
+
+def test_one_pause_does_not_end_the_allowance(leader: Leader) -> None:
+    leader.run_full_blocks(20, SLOW)
+    assert leader.run_view(5.0, BLOCK_WEIGHT_MAX) == BLOCK_WEIGHT_MAX // 2
+    assert min(leader.run_full_blocks(5, SLOW)) > BLOCK_WEIGHT_MAX // 2
+
+
+def test_jitter_between_tiny_blocks_does_not_end_the_allowance(leader: Leader) -> None:
+    for payments in range(SAMPLES_KEPT):
+        leader.run_view(SLOW + payments * 0.01, payments * PAYMENT_WEIGHT)
+    assert leader.run_view(SLOW, WEIGHT_INITIAL) > WEIGHT_INITIAL
+
+
+def test_the_allowance_falls_under_load_when_the_delay_ends(leader: Leader) -> None:
+    assert leader.run_full_blocks(20, SLOW)[-1] == BLOCK_WEIGHT_MAX
+    leader.run_full_blocks(1, fixed_s=0.01)
+    assert leader.run_view(SLOW, BLOCK_WEIGHT_MAX) == BLOCK_WEIGHT_MAX // 2
+
+
+def test_a_block_that_is_slow_beyond_the_fixed_delay_shrinks_the_limit(leader: Leader) -> None:
+    leader.run_empty_blocks(0.3)
+    assert leader.run_view(0.3 + SLOW, WEIGHT_INITIAL) == WEIGHT_INITIAL // 2
+
+
+@pytest.mark.parametrize("earlier_fixed_s", [0.0, SLOW])
+@pytest.mark.parametrize("payment_s", [0.0002, 0.001, 0.005])
+def test_a_narrow_link_is_not_taken_for_a_fixed_delay(
+    leader: Leader, payment_s: float, earlier_fixed_s: float
+) -> None:
+    """The limit stays within one step of growth of the weight at which a block becomes slow."""
+    leader.run_full_blocks(20, earlier_fixed_s)
+    limits = leader.run_full_blocks(100, fixed_s=0.0, payment_s=payment_s)
+    slow_weight = SLOW_BLOCK_S / payment_s * PAYMENT_WEIGHT
+    assert max(limits[10:]) <= 1.25 * slow_weight
 
 
 def test_fast_full_blocks_raise_the_size_limit_up_to_the_network_limit(leader: Leader) -> None:
