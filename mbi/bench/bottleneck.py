@@ -19,7 +19,8 @@ SATURATED: Final = 0.85
 """A core, or the whole machine, counts as saturated at this utilization. The load generator and a
 node each have one event loop, so a single saturated core can limit them."""
 ERROR_SHARE_MAX: Final = 0.05
-"""If a larger share of the transactions ends in an error, no bottleneck can be named."""
+"""If a larger share of the transactions ends in an error, no bottleneck can be named. If a larger
+share of a stage is rejected with an error and without an overload, the run cannot pass."""
 OTHER_PROGRAMS_MAX: Final = 0.1
 """The share of a saturated machine that other programs can use without spoiling the result."""
 
