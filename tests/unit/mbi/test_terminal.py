@@ -70,7 +70,7 @@ def test_parallel_secrets_stay_hidden_and_the_echo_returns(redirection: str) -> 
         terminal.read_until("for key bob:")
         Path("go").write_text("\n")
         terminal.read_until("<lock>")
-        for next_text in ("confirmation:", KEY_PROMPT, "ended"):
+        for next_text in ("confirmation:", "Private key for carol (64 hex digits):", "ended"):
             terminal.type(f"{SECRET}\n")
             assert SECRET not in terminal.read_until(next_text)
         local_modes = termios.tcgetattr(terminal.device)[3]
