@@ -8,9 +8,12 @@ although the new file is in place.
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
 import secrets
 import shutil
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -54,6 +57,21 @@ def replace_file(path: Path, content: bytes, mode: int | None = None) -> None:
         path.write_bytes(content)  # A device or a pipe, such as /dev/stdout, cannot be replaced.
         return
     _write(path.resolve() if path.is_symlink() else path, content, mode, may_replace=True)
+
+
+@contextmanager
+def lock_for_update(path: Path) -> Iterator[None]:
+    """Make processes that read, change and replace a file do so one at a time.
+
+    The lock is on the resolved file's directory, because a replaced file would lose its lock. The
+    block must not wait for the user. If the directory cannot be locked, the block runs at once.
+    """
+    with ExitStack() as stack:
+        with suppress(OSError):
+            descriptor = os.open(path.resolve().parent, os.O_RDONLY | os.O_DIRECTORY)
+            stack.callback(os.close, descriptor)
+            fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield
 
 
 def create_directory(path: Path, mode: int = 0o777) -> None:

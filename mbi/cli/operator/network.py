@@ -58,6 +58,7 @@ from mbi.errors import UsageError
 from mbi.results import Json
 from mbi.sdk.client import Client
 from node.home.directory import read_genesis, read_node_key
+from node.home.files import lock_for_update
 
 CHANGE_VALIDITY_MS: Final = 6 * DAY_MS
 """Time allowed for collecting signatures. The protocol rejects a change that expires more than 7
@@ -242,8 +243,9 @@ def approve_change(session: Session, file: Path, home: Path, allow_unsafe: bool,
         for key in signing_keys
     )
     # Another operator may have approved the same file while this command waited for confirmation.
-    signed = merge_approvals(signed, file)
-    write_change_file(file, signed)
+    with lock_for_update(file):
+        signed = merge_approvals(signed, file)
+        write_change_file(file, signed)
     _print_result(session, file, signed, preview)
     session.output.fields(_describe_approvals(signed, names_by_key))
 
@@ -264,7 +266,11 @@ def merge(session: Session, file: Path, copies: tuple[Path, ...]) -> None:
     content = read_change_file(file if file.exists() else copies[0])
     for copy in copies:
         content = merge_approvals(content, copy)
-    write_change_file(file, content)
+    # The copies are read without the lock, because one may be a pipe that waits for the user.
+    with lock_for_update(file):
+        if file.exists():
+            content = merge_approvals(content, file)
+        write_change_file(file, content)
     _print_result(session, file, content, preview=None)
 
 
