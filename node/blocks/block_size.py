@@ -65,9 +65,9 @@ ALLOWANCE_S_MAX: Final = 0.6
 """Largest allowance, because a faulty validator whose vote is needed can inflate the fixed delay.
 Together with ``SLOW_BLOCK_S`` and the leader timeout, it stays below the view timeout of 2 s."""
 SAMPLES_KEPT: Final = 5
-"""Number of this node's recent blocks from which the time per unit of weight is estimated."""
+"""Number of this node's latest notarized blocks from which the fixed delay is estimated."""
 SAMPLES_MIN: Final = 3
-"""A delay counts as fixed only if this many own blocks in a row had it, which excludes a pause."""
+"""A delay counts as fixed only if this many samples in a row had it, which excludes a pause."""
 WEIGHT_RATIO_MIN: Final = 1.2
 """Two blocks are compared only if their weights differ by more than this factor. Otherwise the
 difference in time is mostly noise. One step of the size limit's growth is enough."""
@@ -243,12 +243,11 @@ class BlockSizer:
         """Discard a failed proposal, so that it neither raises the limit nor delays a block."""
         proposal = self._proposals.pop(view, None)
         if proposal is not None and view == self._view:
-            self._shrink_if_slow(proposal, now_s)
+            # The queue of a congested link can pass for a fixed delay, but must not cost views.
+            self._shrink_if_slow(proposal, now_s, allowance_s=0.0)
 
-    def _shrink_if_slow(self, proposal: _TrackedProposal, now_s: float) -> None:
-        is_slow = now_s - proposal.proposed_s > SLOW_BLOCK_S + self._allowance_s(proposal)
-        could_be_smaller = self._weight(proposal) > WEIGHT_MIN
-        if proposal.is_own and is_slow and could_be_smaller:
+    def _shrink_if_slow(self, proposal: _TrackedProposal, now_s: float, allowance_s: float) -> None:
+        if proposal.is_own and now_s - proposal.proposed_s > SLOW_BLOCK_S + allowance_s:
             self._size_limit = max(WEIGHT_MIN, self.target_weight // 2)
 
     def _on_view_ended(self, view: View, now_s: float) -> None:
@@ -262,24 +261,20 @@ class BlockSizer:
             return
         elapsed_s = now_s - proposal.proposed_s
         self._core.metrics.stage_seconds.labels("notarization").observe(elapsed_s)
-        weight = self._weight(proposal)
+        block = self._pool.get(block_hash(self._core.chain_id, proposal.header))
+        weight = 0 if block is None else block.weight
+        # Another leader's block is timed from its arrival, which leaves out a part of the delay.
+        allowance_s = 0.0
         if proposal.is_own:
             # Tiny blocks count as equal, because a slope between them would be only noise.
             self._samples.append(_Sample(weight=max(weight, WEIGHT_MIN), elapsed_s=elapsed_s))
-        self._shrink_if_slow(proposal, now_s)
+            allowance_s = min(ALLOWANCE_S_MAX, _estimate_fixed_delay_s(self._samples))
+        # A tiny block is not slow because of its size, even if there is no estimate yet.
+        is_tiny = weight <= WEIGHT_MIN
+        self._shrink_if_slow(proposal, now_s, ALLOWANCE_S_MAX if is_tiny else allowance_s)
         limit = self.target_weight
         network_limit = self._core.state.parameters.block_weight_max
-        is_fast = elapsed_s < FAST_BLOCK_S + self._allowance_s(proposal)
+        is_fast = elapsed_s < FAST_BLOCK_S + allowance_s
         is_large = weight > limit // 2
         if is_fast and is_large and not self._was_execution_slow:
             self._size_limit = min(network_limit, limit + limit // 4 + 1)
-
-    def _allowance_s(self, proposal: _TrackedProposal) -> float:
-        # Another leader's block is timed from its arrival, which leaves out a part of the delay.
-        if not proposal.is_own:
-            return 0.0
-        return min(ALLOWANCE_S_MAX, _estimate_fixed_delay_s(self._samples))
-
-    def _weight(self, proposal: _TrackedProposal) -> int:
-        block = self._pool.get(block_hash(self._core.chain_id, proposal.header))
-        return 0 if block is None else block.weight

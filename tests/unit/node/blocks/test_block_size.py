@@ -111,8 +111,14 @@ def test_slow_blocks_shrink_the_size_limit_down_to_a_minimum(leader: Leader) -> 
     assert (limits[0], limits[-1]) == (WEIGHT_INITIAL // 2, WEIGHT_MIN)
 
 
-def test_a_slow_block_that_could_not_be_smaller_leaves_the_limit_unchanged(leader: Leader) -> None:
+def test_a_tiny_block_shrinks_the_limit_only_beyond_the_largest_allowance(leader: Leader) -> None:
     assert leader.run_view(SLOW, WEIGHT_MIN) == WEIGHT_INITIAL
+    assert leader.run_view(SLOW + ALLOWANCE_S_MAX, WEIGHT_MIN) == WEIGHT_INITIAL // 2
+
+
+def test_a_nullified_block_gets_no_allowance(leader: Leader) -> None:
+    leader.run_empty_blocks(SLOW)
+    assert leader.run_view(SLOW, WEIGHT_INITIAL, fails=True) == WEIGHT_INITIAL // 2
 
 
 @pytest.mark.parametrize("fixed_s", [0.22, 0.3, 0.45, ALLOWANCE_S_MAX])
@@ -132,8 +138,7 @@ def test_the_limit_leaves_its_minimum_under_a_fixed_delay(leader: Leader, fixed_
 
 def test_the_allowance_keeps_a_view_within_its_timeout(leader: Leader) -> None:
     time_left_s = (Timing().view_ms - Timing().lead_ms) / 1000
-    leader.run_empty_blocks(time_left_s)
-    assert leader.run_view(time_left_s, WEIGHT_INITIAL) == WEIGHT_INITIAL // 2
+    assert leader.run_full_blocks(20, fixed_s=time_left_s)[-1] == WEIGHT_MIN
 
 
 def test_the_allowance_applies_only_to_this_nodes_own_blocks(leader: Leader) -> None:
@@ -146,7 +151,7 @@ def test_the_allowance_applies_only_to_this_nodes_own_blocks(leader: Leader) -> 
 def test_other_leaders_and_nullified_views_give_no_allowance(
     leader: Leader, is_own: bool, fails: bool
 ) -> None:
-    leader.run_empty_blocks(SLOW, is_own=is_own, fails=fails)
+    leader.run_empty_blocks(0.3, is_own=is_own, fails=fails)
     assert leader.run_view(SLOW, WEIGHT_INITIAL) == WEIGHT_INITIAL // 2
 
 
@@ -154,8 +159,8 @@ def test_other_leaders_and_nullified_views_give_no_allowance(
 def test_one_pause_gives_no_allowance(leader: Leader, is_first_block: bool) -> None:
     if not is_first_block:
         leader.run_empty_blocks(0.01)
-    leader.run_view(5.0, 0)
-    assert leader.run_view(SLOW, WEIGHT_INITIAL) == WEIGHT_INITIAL // 2
+    limit = leader.run_view(5.0, 0)
+    assert leader.run_view(SLOW, limit) == limit // 2
 
 
 def test_one_pause_does_not_end_the_allowance(leader: Leader) -> None:
