@@ -42,7 +42,14 @@ from mbi.cli.common.signals import has_signal_arrived, interrupt_on_signals
 from mbi.cli.common.units import parse_time
 from mbi.errors import OperationFailed, OutcomeUnknown, Unreachable, UsageError, command_line
 from mbi.localnet import processes, sample
-from mbi.localnet.builder import add_node, build_network, keep_or_build_network, reset_network
+from mbi.localnet.builder import (
+    add_node,
+    build_network,
+    keep_or_build_network,
+    plan_additional_node,
+    require_closed_databases,
+    reset_network,
+)
 from mbi.localnet.compose import (
     COMPOSE_FILE,
     TARGETS_FILE,
@@ -263,10 +270,11 @@ def compose(
 @_network_option
 def start(session: Session, network: LocalNetwork) -> None:
     """Start or resume all nodes and wait until they are ready."""
+    timeout_s = session.wait_timeout_s(processes.READY_TIMEOUT_S)
     _warn_of_edited_genesis(session.output, network)
     with _locked(network) as network:
         _start_nodes(session, network.nodes)
-    _wait_ready(session, network.nodes)
+    _wait_ready(session, network.nodes, timeout_s)
     _print_status(session, network)
 
 
@@ -345,6 +353,8 @@ def reset(session: Session, network: LocalNetwork, yes: bool) -> None:
         _warn_of_edited_genesis(session.output, network)
         confirm(f"Delete all blocks of {network.directory}?", yes=yes)
     with _locked(network) as network:
+        # Check before stopping any node, so that a refusal leaves the network running.
+        require_closed_databases([node for node in network.nodes if not processes.process_of(node)])
         _stop_nodes(session, network.nodes)
         with session.output.busy("creating empty databases"):
             reset_network(network)
@@ -500,13 +510,14 @@ def _stop_kill_or_pause_node(
 @click.option("--no-wait", is_flag=True, help="Do not wait until the node is ready.")
 def node_start(session: Session, name: str, network: LocalNetwork, no_wait: bool) -> None:
     """Start or resume a node and wait until it is ready."""
+    timeout_s = session.wait_timeout_s(processes.READY_TIMEOUT_S)
     node = network.node(name)
     with _locked(network):
         if processes.state_of(node) == "running":
             raise OperationFailed(f"node {name} is already running")
         _start_nodes(session, [node])
     if not no_wait:
-        _wait_ready(session, [node])
+        _wait_ready(session, [node], timeout_s)
     session.output.result(processes.node_status(node), f"node {name} started")
 
 
@@ -523,11 +534,13 @@ def node_add(session: Session, name: str, network: LocalNetwork) -> None:
     Example:
       mbi localnet node add com-3 --dir demo
     """
+    timeout_s = session.wait_timeout_s(processes.READY_TIMEOUT_S)
     with _locked(network) as network:
+        require_free_ports([plan_additional_node(network, name)])
         with session.output.busy("creating keys and database"):
             network, node = add_node(network, name)
         _start_nodes(session, [node])
-    _wait_ready(session, [node])
+    _wait_ready(session, [node], timeout_s)
     message = f"node {name} is running as an observer at {node.http}"
     session.output.result(processes.node_status(node), message)
     propose = command_line(
@@ -567,8 +580,7 @@ def _warn_of_edited_genesis(output: Output, network: LocalNetwork) -> None:
         )
 
 
-def _wait_ready(session: Session, nodes: Sequence[NodeEntry]) -> None:
-    timeout_s = session.wait_timeout_s(processes.READY_TIMEOUT_S)
+def _wait_ready(session: Session, nodes: Sequence[NodeEntry], timeout_s: float) -> None:
     try:
         with session.output.busy("waiting until the nodes are ready"):
             processes.wait_ready(nodes, timeout_s)
