@@ -47,6 +47,8 @@ class Integrity:
     """A description of each violation."""
     unfinished: list[str] = field(default_factory=list)
     """A description of each check that could not be completed."""
+    nodes: int = 0
+    """Number of nodes whose blocks were checked."""
     blocks: int = 0
     """Number of blocks that were compared."""
     state_root: str = ""
@@ -147,6 +149,7 @@ def _check_chains(
     for url, other_blocks in others:
         if other_blocks != blocks:
             result.problems.append(f"{url} has different blocks or state roots than {first_url}")
+    result.nodes = len({url.base for url in chains})  # The user may have repeated a --url.
     result.blocks = len(blocks)
     result.state_root = blocks[0].state_root if blocks else ""  # The newest block comes first.
 

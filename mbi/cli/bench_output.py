@@ -90,7 +90,7 @@ def print_summary(output: Output, result: dict[str, Any], report_path: Path | No
     for kind, read in result["reads"].items():
         rate = format_number(read["throughput_per_s"])
         summary[f"{kind} reads"] = f"{rate} per second, {_latency_text(read['latency_ms'])}"
-    summary |= {"integrity checks": result["integrity"]["verdict"], "report": report_path}
+    summary |= {"integrity checks": _integrity_text(result["integrity"]), "report": report_path}
     output.fields(summary, "Benchmark results")
     rows = [
         (
@@ -115,6 +115,11 @@ def format_number(value: float | None) -> str:
     if value is None:
         return "-"
     return f"{value:,.0f}" if abs(value) >= 100 else f"{value:.3g}"
+
+
+def _integrity_text(integrity: dict[str, Any]) -> str:
+    noun = "node" if integrity["nodes"] == 1 else "nodes"
+    return f"{integrity['verdict']} ({integrity['nodes']} {noun} checked)"
 
 
 def _latency_text(latency_ms: dict[str, float | None]) -> str:
