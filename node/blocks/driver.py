@@ -87,6 +87,7 @@ class Driver:
         execute: Callable[[PoolBlock, Certificate | None], None],
         new_nonce: Callable[[], bytes],
         charging: Charging = nullcontext,
+        has_admissible: Callable[[], bool] = lambda: True,
     ) -> None:
         """Restore the engine and the unexecuted blocks from the database.
 
@@ -100,6 +101,7 @@ class Driver:
                 certificate is None if the block became final only as an ancestor of another block.
             new_nonce: Returns random bytes by which an engine recognizes responses to its requests.
             charging: Returns a context manager that charges the enclosed CPU time to a given peer.
+            has_admissible: Returns whether peers would admit any of the pending transactions.
 
         Raises:
             StoreCorrupt: A stored vote, certificate or block is damaged.
@@ -112,6 +114,7 @@ class Driver:
         self._execute = execute
         self._new_nonce = new_nonce
         self._charging = charging
+        self._has_admissible = has_admissible
         self._backlogs: Counter[ports.PeerId] = Counter()
         """Number of each peer's messages in the inbox."""
         self._deferred_stores: list[ports.Store] = []
@@ -231,9 +234,22 @@ class Driver:
     def report_work(self) -> None:
         """Tell the engine that another block is needed, or that it is no longer needed."""
         has_work = self._builder.has_work(self.replica.tip, self.replica.view)
+        has_work = has_work and self._can_leader_have_work()
         if has_work or self._has_reported_work:
             self._has_reported_work = has_work
             self._core.post(ports.WorkChanged(has_work))
+
+    def _can_leader_have_work(self) -> bool:
+        """Return whether the current leader can be expected to propose a block for our work.
+
+        Gossip cannot bring it an inadmissible transaction. By waiting for one, this node would time
+        out an honest leader, and could no longer vote for a block in that view (rule NO2).
+        """
+        core = self._core
+        if self._has_admissible() or core.epochs.next_set(core.progress.height) is not None:
+            return True
+        status = self.replica.status()
+        return status.leader == status.own_index
 
     # ------------------------------------------------------------------ blocks
 

@@ -18,7 +18,7 @@ than a transaction that a peer relays by gossip.
 from __future__ import annotations
 
 from collections import Counter, OrderedDict, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import filterfalse, islice
 from typing import Final, Literal, NamedTuple
 
@@ -175,6 +175,10 @@ class Mempool:
     def oldest(self, count: int) -> list[Entry]:
         """Return up to ``count`` pending transactions, oldest first."""
         return list(islice(self._by_hash.values(), count))
+
+    def newest_first(self) -> Iterator[Entry]:
+        """Iterate over the pending transactions. The mempool must not change meanwhile."""
+        return reversed(self._by_hash.values())
 
     def by_organisation(self) -> dict[str, int]:
         """Return the number of pending transactions of each organisation that has any."""

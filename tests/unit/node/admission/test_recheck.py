@@ -11,7 +11,7 @@ from node.admission.gossip import RESEND_AFTER_MS
 from node.admission.recheck import VALIDATOR_GRACE_MS, Recheck
 from node.core.shared import Core
 from tests.support.chain import Chain
-from tests.support.genesis import GENESIS_TIME_MS, make_key, make_network
+from tests.support.genesis import GENESIS_TIME_MS, key_weight, make_key, make_network
 from tests.support.node import make_core
 from tests.support.operations import pay
 
@@ -74,3 +74,14 @@ def test_nothing_is_removed_because_of_a_block_that_is_still_being_written() -> 
     core.progress.height = chain.state.height
     chain.apply(chain.next_block())
     assert recheck.remove_inadmissible(OVERDUE_MS, is_validator=False)
+
+
+def test_a_transaction_that_becomes_admissible_again_needs_a_block() -> None:
+    chain = Chain(make_network())
+    core = make_core(chain)
+    add_payment(chain, core, "a replaced key")
+    recheck = Recheck(core)
+    assert not recheck.has_admissible()
+    chain.expect_ok("gov-1", SetKeys(None, (key_weight("a replaced key"),), 1, 1))
+    assert recheck.remove_inadmissible(OVERDUE_MS, is_validator=True)
+    assert recheck.has_admissible()

@@ -40,6 +40,7 @@ from storage.signer import claim_database
 from tests.support.chain import Chain, write_batch
 from tests.support.genesis import make_network
 from tests.support.node import make_homes, make_node, make_observer, until
+from tests.support.operations import pay
 
 OTHER_OBSERVER = PeerId(b"p" * 32)
 
@@ -364,6 +365,29 @@ async def test_a_validator_that_alone_wants_an_empty_block_reports_no_stall(
     engine_status = replace(engine_status, view=View(5))  # Now the whole network is failing.
     clock.return_value += 3600
     await assert_state(validator, "stalled", reads=True, stalled=True)
+
+
+async def test_inadmissible_transactions_neither_cause_nor_hide_a_stall(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    chain = Chain(make_network())
+    node = make_observer(chain)
+    connect(node, members(node)[0])
+    clock = Mock(return_value=monotonic())
+    monkeypatch.setattr(readiness, "monotonic", clock)
+
+    def add_payment(signer: str) -> None:
+        payment = chain.transaction("gov-1", pay("bob", 1), signers=[signer])
+        node.mempool.add(payment, "bank", node.core.now_ms())
+
+    for _ in range(3):
+        add_payment("a replaced key")
+        clock.return_value += readiness.STALL_S_MAX + 0.1
+        await assert_state(node, "ready", reads=True)
+    add_payment("gov-1")
+    add_payment("a replaced key")
+    clock.return_value += readiness.STALL_S_MAX + 0.1
+    await assert_state(node, "stalled", reads=True, stalled=True)
 
 
 async def test_a_validator_whose_clock_is_far_behind_does_not_count(validator: Node) -> None:
