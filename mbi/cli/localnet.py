@@ -70,6 +70,7 @@ from mbi.localnet.network import (
     lock_directory,
     plan_nodes,
     require_free_ports,
+    require_listed_http_hosts,
     require_listed_http_ports,
 )
 from mbi.sdk.client import Client
@@ -554,6 +555,7 @@ def _start_nodes(session: Session, nodes: Sequence[NodeEntry]) -> None:
     _warn_of_ignored_variables(session.output)
     require_listed_http_ports(nodes)
     stopped = [node for node in nodes if not processes.process_of(node)]
+    require_listed_http_hosts(stopped)
     require_free_ports(stopped)
     for node in nodes:
         if node in stopped:

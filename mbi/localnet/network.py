@@ -24,8 +24,10 @@ import shlex
 import socket
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 from typing import Any, Final, Literal
+from urllib.parse import urlsplit
 
 import msgspec
 import psutil
@@ -289,6 +291,42 @@ def require_listed_http_ports(nodes: Iterable[NodeEntry]) -> None:
                 f"{configured_port} and {listed_port}; set http.port to {listed_port} in "
                 f"{node.home_path / 'config.toml'}, or change the node's URL in {NETWORK_FILE} too"
             )
+
+
+def require_listed_http_hosts(nodes: Iterable[NodeEntry]) -> None:
+    """Raise :class:`UsageError` if a node would not listen on its host in ``network.json``."""
+    for node in nodes:
+        try:
+            configured_host = load_config(node.home_path, environment={}).http.host
+            listed_host = urlsplit(node.http).hostname or ""
+            listening = _resolve(configured_host)
+            targets = _resolve(listed_host)
+        except (ConfigError, OSError, ValueError):
+            continue  # Only a certain disagreement may prevent a start.
+        if any(_accepts(address, target) for address in listening for target in targets):
+            continue
+        wildcard = "0.0.0.0" if any(target.version == 4 for target in targets) else "::"
+        raise UsageError(
+            f"config.toml and {NETWORK_FILE} disagree about the HTTP host of {node.name}: "
+            f'{configured_host} and {listed_host}; set http.host to "{listed_host}" in '
+            f'{node.home_path / "config.toml"}, or to "{wildcard}" to serve every machine that '
+            "can reach this one"
+        )
+
+
+def _resolve(host: str) -> set[IPv4Address | IPv6Address]:
+    return {ip_address(address[0]) for *_, address in socket.getaddrinfo(host, None)}
+
+
+def _accepts(listening: IPv4Address | IPv6Address, target: IPv4Address | IPv6Address) -> bool:
+    """Return whether a node that listens on an address gets local connections to ``target``."""
+    if isinstance(target, IPv6Address):
+        target = target.ipv4_mapped or target
+    if listening.version != target.version:
+        return False  # Even on "::", a node accepts only IPv6.
+    if target.is_unspecified and listening.is_loopback:
+        return True  # A connection to 0.0.0.0 goes to the loopback address.
+    return listening.is_unspecified or listening == target
 
 
 def taken_ports(nodes: Iterable[NodeEntry]) -> list[int]:
