@@ -63,6 +63,8 @@ STALL_S: Final = 2.0
 """If no transaction is finalized for this long, the benchmark checks whether any are pending."""
 DRAIN_TIMEOUT_S: Final = 30.0
 """If no transaction is finalized for this long, the benchmark stops waiting for the rest."""
+PAUSE_S_MIN: Final = 3.0
+"""If the load generator does not run for this long, it was paused, and not merely kept busy."""
 GOSSIP_S_MAX: Final = 1.0
 """Time allowed for an admitted transaction to reach the mempools of the other nodes."""
 PROOF_AGE_BLOCKS: Final = 8
@@ -165,6 +167,10 @@ class Generator:
         self._started_s = time.monotonic()
         self._last_response_s = 0.0
         """The last time at which any node responded to a health check or delivered a block."""
+        self._last_tick_s = 0.0
+        """The last time at which the generator is known to have run."""
+        self._last_tick_wall_s = 0.0
+        """The same moment on the wall clock."""
 
     @property
     def elapsed_s(self) -> float:
@@ -182,6 +188,7 @@ class Generator:
         """
         usage_before = await sample_usage(self._target)
         self._started_s = time.monotonic()
+        self._last_tick_wall_s = time.time()
         self.recording.load_s = self._stage.duration_s
         is_closed_loop = self._stage.concurrency is not None
         try:
@@ -193,6 +200,7 @@ class Generator:
                 *map(self._release_lost_forever, self._target.urls if is_closed_loop else ()),
             )
         finally:
+            self._check_for_pause()  # After a pause, the stage can end before the next tick.
             for url in self._target.urls:
                 self._close_connections(url)
             self._record_unsent()
@@ -226,6 +234,7 @@ class Generator:
     async def _supervise(self, on_tick: Callable[[], bool]) -> None:
         """Call ``on_tick`` until it returns False, and abort the stage if all nodes are down."""
         while on_tick():
+            self._check_for_pause()
             if self.elapsed_s - self._last_response_s > OUTAGE_S_MAX:
                 self._end_load_at(self._last_response_s)
                 raise Unreachable(f"no node has responded for {OUTAGE_S_MAX:g} s")
@@ -233,6 +242,17 @@ class Generator:
                 self._has_room.set()  # Let the waiting senders return.
             await asyncio.sleep(POLL_INTERVAL_S)
         self._end_load_at(self.elapsed_s)
+
+    def _check_for_pause(self) -> None:
+        """Record a pause if the previous check was too long ago."""
+        now_s = self.elapsed_s
+        wall_s = time.time()
+        # The monotonic clock stops while the machine is suspended, but the wall clock does not.
+        gap_s = max(now_s - self._last_tick_s, wall_s - self._last_tick_wall_s)
+        if gap_s >= PAUSE_S_MIN:
+            self.recording.pauses_s.append(gap_s)
+        self._last_tick_s = now_s
+        self._last_tick_wall_s = wall_s
 
     # --- Sending ----------------------------------------------------------------------------------
 

@@ -103,6 +103,8 @@ class Recording:
     """Time at which the last transaction was actually sent."""
     reader_lag_s: float = 0.0
     """How far the reading of blocks was behind the node's reports, for a tenth of the stage."""
+    pauses_s: list[float] = field(default_factory=list)
+    """Length of each period of several seconds in which the load generator did not run."""
     height_seen_s: dict[int, float] = field(default_factory=dict)
     """Time at which a health check first saw the chain at each height, by height."""
     block_waits: dict[int, BlockWait] = field(default_factory=dict)

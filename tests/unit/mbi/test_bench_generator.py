@@ -9,6 +9,7 @@ import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
+from types import SimpleNamespace
 
 import msgpack
 import pytest
@@ -19,7 +20,7 @@ from mbi.bench.load import Load, Stage
 from mbi.bench.recording import Recording
 from mbi.errors import Unreachable
 from mbi.sdk.urls import NodeUrl
-from tests.unit.mbi.test_bench import KEYS, SEARCH, make_target
+from tests.unit.mbi.test_bench import KEYS, SEARCH, make_target, result_of_search, stage_with
 
 IN_FLIGHT = 4
 DEADLINE_S = 30
@@ -265,3 +266,51 @@ async def test_a_capacity_search_sends_its_light_load_however_late() -> None:
     node = Node()
     recording = await run_open_loop(stage, node, lambda: len(node.mempool))
     assert len(recording.due_s) == stage.transactions
+
+
+@pytest.mark.parametrize("ends_the_stage", [False, True])
+@pytest.mark.parametrize(
+    ("monotonic_s", "wall_s", "pauses_s"),
+    [
+        pytest.param(8, 8, [8], id="stopped process"),
+        pytest.param(0, 8, [8], id="suspended machine"),
+        pytest.param(8, -60, [8], id="clock set back"),
+        pytest.param(2, 2, [], id="short delay"),
+    ],
+)
+async def test_a_pause_of_the_generator_is_recorded_only_during_its_stage(
+    monkeypatch: pytest.MonkeyPatch,
+    monotonic_s: int,
+    wall_s: int,
+    pauses_s: list[int],
+    ends_the_stage: bool,
+) -> None:
+    clock = SimpleNamespace(monotonic=lambda: 0, time=lambda: 0)
+    monkeypatch.setattr("mbi.bench.generator.time", clock)
+
+    async def sample_slowly(_target: object) -> None:
+        advance(100, 100)
+
+    def advance(monotonic_s: int, wall_s: int) -> None:
+        monotonic_s += clock.monotonic()
+        wall_s += clock.time()
+        clock.monotonic = lambda: monotonic_s
+        clock.time = lambda: wall_s
+
+    monkeypatch.setattr("mbi.bench.generator.sample_usage", sample_slowly)
+    node = Node()
+    async with closed_loop(node) as recording:
+        advance(monotonic_s, wall_s)
+        if not ends_the_stage:
+            await node.pass_checks()
+            advance(2, 2)
+    assert recording.pauses_s == pauses_s
+
+
+def test_a_pause_in_any_stage_is_a_warning_without_a_verdict() -> None:
+    paused = replace(stage_with(), pauses_s=[3.0, 5.0])
+    result = result_of_search(paused, stage_with(), replace(paused))
+    assert result["verdict"] == "passed"
+    earlier, reported = (warning for warning in result["warnings"] if "did not run" in warning)
+    assert "for 8.0 s during an earlier stage" in earlier
+    assert "for 8.0 s during the reported stage" in reported
