@@ -67,7 +67,8 @@ export const SNIPPETS = [
     language: "JavaScript",
     write: javascript,
     note:
-      "Install the client with “npm install PATH/clients/js”, where PATH is the node's source " +
-      "directory. Save this as pay.mjs, and run “node pay.mjs”.",
+      'Install the client with “npm install "$(npm pack --silent PATH/clients/js)"”, ' +
+      "where PATH is the node's source directory. Keep the .tgz archive with your application, " +
+      "because package.json refers to it. Save this program as pay.mjs, and run “node pay.mjs”.",
   },
 ];

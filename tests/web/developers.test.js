@@ -2,7 +2,7 @@
 // as they are shown.
 import assert from "node:assert/strict";
 import { execSync } from "node:child_process";
-import { mkdtempSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { cpSync, mkdtempSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { after, test } from "node:test";
 import { Client, newKey } from "../../clients/js/mbi.js";
@@ -21,11 +21,16 @@ after(closeBrowser);
 const client = new Client(nodeUrl);
 const page = await openPage(`${nodeUrl}/developers`);
 
-const install = `npm install --offline --no-audit --install-links '${resolve("../../clients/js")}'`;
+const reference = readFileSync("../../docs/api-reference.md", "utf8");
+const [, documentedInstall] = reference.match(/`(npm install .*?)`/);
+const installFrom = (source) => documentedInstall.replace("PATH", `'${source}'`);
+process.env.npm_config_offline = "true"; // The client has no dependencies, so it needs no registry.
+
+const install = installFrom(resolve("../.."));
 const PROGRAMS = {
   curl: { file: "pay.sh", command: "sh -e pay.sh" },
   Python: { file: "pay.py", command: `'${dirname(process.env.MBI)}/python' pay.py` },
-  JavaScript: { file: "pay.mjs", command: `${install} --prefix . && node pay.mjs` },
+  JavaScript: { file: "pay.mjs", command: `npm init -y && ${install} && node pay.mjs` },
 };
 
 for (const [language, { file, command }] of Object.entries(PROGRAMS)) {
@@ -46,7 +51,7 @@ for (const [language, { file, command }] of Object.entries(PROGRAMS)) {
 }
 
 test("the JavaScript payment of the API reference pays once when it is run twice", async () => {
-  const [, program] = readFileSync("../../docs/api-reference.md", "utf8").match(/```js\n(.*?)```/s);
+  const [, program] = reference.match(/```js\n(.*?)```/s);
   const { file, command } = PROGRAMS.JavaScript;
   const cwd = mkdtempSync(join(dirname(process.env.NETWORK), "snippet-"));
   writeFileSync(join(cwd, file), program);
@@ -59,6 +64,24 @@ test("the JavaScript payment of the API reference pays once when it is run twice
   const [{ to, amount }] = operations;
   assert.deepEqual([status, to, amount], ["finalized", accounts[1].address, "1250"]);
   assert.match(second, new RegExp(`${id}.*replayed: true`, "s"));
+});
+
+test("the page shows the same installation command as the API reference", async () => {
+  await page.getByRole("button", { name: "JavaScript", exact: true }).click();
+  await page.getByText(`“${documentedInstall}”`).waitFor();
+});
+
+test("an application can be moved and installed again without the client's source", () => {
+  const cwd = mkdtempSync(join(dirname(process.env.NETWORK), "snippet-"));
+  cpSync("../../clients/js", join(cwd, "source/clients/js"), { recursive: true });
+  const script = `set -e
+    mkdir app && cd app && npm init -y
+    ${installFrom("../source")}
+    npm install
+    cd .. && rm -r source app/node_modules && mv app moved && cd moved
+    npm ci --cache ../empty-cache
+    node --input-type=module --eval 'import "mbi-client"'`;
+  execSync(script, { cwd });
 });
 
 test("the curl example can be pasted twice, and writes nothing to the user's folder", async () => {
