@@ -18,6 +18,7 @@ from typing import Final
 from consensus.ports import PeerId
 from ledger.errors import LedgerError
 from ledger.execution import AdmissionRules
+from ledger.transaction import DecodedTransaction
 from ledger.values import TimeMs
 from node.core.mempool import Entry, Mempool
 from node.core.shared import Core
@@ -94,7 +95,7 @@ class Gossip:
         wires: list[bytes] = []
         total_bytes = 0
         for entry in overdue_entries(core.mempool, now_ms, after_ms):
-            if not is_admissible(rules, entry):
+            if not is_admissible(rules, entry.transaction):
                 # Its sender has been frozen or has new keys, for example. Peers would reject every
                 # repeat and charge this node for it, and the later transactions would get no turn.
                 continue
@@ -112,10 +113,10 @@ def pending_rules(core: Core, now_ms: TimeMs) -> AdmissionRules:
     return AdmissionRules(core.state, max(now_ms, final_ms), final_ms)
 
 
-def is_admissible(rules: AdmissionRules, entry: Entry) -> bool:
-    """Return whether a pending transaction still passes the admission rules."""
+def is_admissible(rules: AdmissionRules, transaction: DecodedTransaction) -> bool:
+    """Return whether a transaction still passes the admission rules."""
     try:
-        rules.validate(entry.transaction)
+        rules.validate(transaction)
     except LedgerError:
         return False
     return True

@@ -69,6 +69,9 @@ class Race:
         with write_batch(self.chain.store) as batch:
             self.core.chain.set_first_height(batch, Height(2))
 
+    def replace_the_key(self) -> None:
+        self.chain.expect_ok("gov-1", SetKeys(None, (key_weight("other"),), 1, 1))
+
     def set_the_clock_back(self) -> None:
         window_ms = self.core.state.parameters.validity_window_ms
         self.core.now_ms = lambda: TimeMs(self.until_ms - window_ms - 1)
@@ -148,3 +151,17 @@ async def test_a_peer_that_loses_the_race_is_neither_charged_nor_penalized(
     race.publish.assert_not_called()
     race.penalize.assert_not_called()
     charge.assert_not_called()
+
+
+@pytest.mark.parametrize("race", [(KeyValidator, "validate")], ids=["keys"], indirect=True)
+@pytest.mark.parametrize(
+    ("event", "is_published"), [(Race.reach_the_expiry, True), (Race.replace_the_key, False)]
+)
+async def test_a_slow_transaction_is_published_only_if_peers_would_still_admit_it(
+    race: Race, event: Callable[[Race], None], is_published: bool
+) -> None:
+    submission = asyncio.create_task(race.admission.submit([race.transaction.wire]))
+    await race.overtake(event)
+    (result,) = await submission
+    assert result.status == "accepted"
+    assert race.publish.called == is_published
