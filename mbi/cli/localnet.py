@@ -498,9 +498,9 @@ def _stop_kill_or_pause_node(
         processes.send_signal(node, signal.SIGSTOP)
     else:
         if new_state == "killed":
-            processes.send_signal(node, signal.SIGKILL)
+            processes.kill_process(process)
         # `_stop_nodes` stops a running node gracefully. If the node was just killed, the call only
-        # waits for the process to exit and removes the pid file.
+        # removes the pid file.
         _stop_nodes(session, [node])
     document = {"name": node.name, "state": new_state, "pid": process.pid}
     session.output.result(document, f"node {node.name} {new_state}")

@@ -209,26 +209,40 @@ def stop_nodes(nodes: Sequence[NodeEntry], grace_s: float = STOP_GRACE_S) -> lis
     Returns:
         The names of the nodes that were killed because they did not stop within ``grace_s``.
     """
-    remaining = _running_nodes(nodes)
+    remaining = {node: process for node in nodes if (process := process_of(node))}
     for node in remaining:
         send_signal(node, signal.SIGTERM)
         send_signal(node, signal.SIGCONT)  # a paused node cannot handle SIGTERM
     deadline = time.monotonic() + grace_s
     while remaining and time.monotonic() < deadline:
         time.sleep(POLL_INTERVAL_S)
-        remaining = _running_nodes(remaining)
-    for node in remaining:
-        send_signal(node, signal.SIGKILL)
-    # A killed process holds its ports and its database lock until it has actually exited.
-    while _running_nodes(remaining):
-        time.sleep(POLL_INTERVAL_S)
+        remaining = {node: process for node, process in remaining.items() if _is_alive(process)}
+    for process in remaining.values():
+        kill_process(process)
     for node in nodes:
         node.pid_path.unlink(missing_ok=True)
     return [node.name for node in remaining]
 
 
-def _running_nodes(nodes: Iterable[NodeEntry]) -> list[NodeEntry]:
-    return [node for node in nodes if process_of(node)]
+def kill_process(process: psutil.Process) -> None:
+    """Kill a process, and wait until it has released its ports and its database lock."""
+    with suppress(psutil.NoSuchProcess):
+        process.kill()
+    while _is_alive(process):
+        time.sleep(POLL_INTERVAL_S)
+
+
+def _is_alive(process: psutil.Process) -> bool:
+    """Return whether a process may still have files open.
+
+    :func:`process_of` cannot tell, because a dying process loses its command line first. It is also
+    shown as a zombie once its main thread has ended, but keeps its files until the last one has.
+    """
+    try:
+        is_zombie = process.status() == psutil.STATUS_ZOMBIE
+        return process.is_running() and (not is_zombie or process.num_threads() > 1)
+    except (psutil.NoSuchProcess, psutil.AccessDenied):  # macOS hides the threads of a zombie.
+        return False
 
 
 def log_tail(path: Path, lines: int = LOG_TAIL_LINES) -> list[str]:

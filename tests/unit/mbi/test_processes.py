@@ -31,11 +31,23 @@ from mbi.localnet.processes import (
     stop_nodes,
     wait_ready,
 )
+from storage.leveldb import is_in_use
 from tests.unit.mbi.fake_node import NOT_READY, FakeNode
 from tests.unit.waiting import DEADLINE_S, wait_until
 
 SLEEPS = "import time; print('up', flush=True); time.sleep(600)"
 IGNORES_SIGTERM = f"import signal; signal.signal(signal.SIGTERM, signal.SIG_IGN); {SLEEPS}"
+LOSES_MAIN_THREAD = """
+import ctypes, fcntl, signal, threading, time
+lock = open("LOCK", "w")
+fcntl.lockf(lock, fcntl.LOCK_EX)
+threading.Thread(target=time.sleep, args=(600,)).start()
+signal.signal(signal.SIGTERM, lambda *_: ctypes.CDLL(None).pthread_exit(None))
+print("up", flush=True)
+while True:
+    time.sleep(0.01)
+"""
+"""After SIGTERM, this stays as a dying node briefly is: a zombie that still has its files open."""
 EXITS_AT_ONCE = "import sys; print('disk full'); sys.exit(3)"
 
 
@@ -95,6 +107,19 @@ def test_stop_terminates_a_running_paused_or_unresponsive_node(
     assert killed == (["com-3"] if script == IGNORES_SIGTERM else [])
     assert child.wait(DEADLINE_S) == -signal.Signals[ended_by]
     assert state_of(entry) == "stopped"
+
+
+def test_stop_waits_until_a_dying_node_has_released_its_database(
+    entry: NodeEntry, start_script: StartScript
+) -> None:
+    child = start_script(LOSES_MAIN_THREAD)
+    try:
+        wait_until(lambda: log_tail(entry.log_path) == ["up"])
+        assert is_in_use(entry.home_path)
+        stop_nodes([entry], grace_s=0.2)
+        assert not is_in_use(entry.home_path)
+    finally:
+        child.kill()
 
 
 def test_node_that_exits_during_startup_is_reported_with_its_log(
