@@ -70,6 +70,7 @@ from mbi.localnet.network import (
     lock_directory,
     plan_nodes,
     require_free_ports,
+    require_homes,
     require_listed_http_hosts,
     require_listed_http_ports,
 )
@@ -355,6 +356,7 @@ def reset(session: Session, network: LocalNetwork, yes: bool) -> None:
         confirm(f"Delete all blocks of {network.directory}?", yes=yes)
     with _locked(network) as network:
         # Check before stopping any node, so that a refusal leaves the network running.
+        require_homes(network.nodes)
         require_closed_databases([node for node in network.nodes if not processes.process_of(node)])
         _stop_nodes(session, network.nodes)
         with session.output.busy("creating empty databases"):
@@ -537,6 +539,7 @@ def node_add(session: Session, name: str, network: LocalNetwork) -> None:
     """
     timeout_s = session.wait_timeout_s(processes.READY_TIMEOUT_S)
     with _locked(network) as network:
+        require_homes(network.nodes)
         require_free_ports([plan_additional_node(network, name)])
         with session.output.busy("creating keys and database"):
             network, node = add_node(network, name)
@@ -553,6 +556,7 @@ def node_add(session: Session, name: str, network: LocalNetwork) -> None:
 def _start_nodes(session: Session, nodes: Sequence[NodeEntry]) -> None:
     """Resume the nodes that are paused, and start those that have no process."""
     _warn_of_ignored_variables(session.output)
+    require_homes(nodes)
     require_listed_http_ports(nodes)
     stopped = [node for node in nodes if not processes.process_of(node)]
     require_listed_http_hosts(stopped)

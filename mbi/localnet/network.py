@@ -277,6 +277,17 @@ def chamber_size_advice(government: int, commercial: int) -> str | None:
     )
 
 
+def require_homes(nodes: Iterable[NodeEntry]) -> None:
+    """Raise :class:`UsageError` if the home directory of a node is missing or empty."""
+    for node in nodes:
+        if not node.home_path.is_dir() or not any(node.home_path.iterdir()):
+            network_file = node.home_path.parent.parent / NETWORK_FILE
+            raise UsageError(
+                f"the folder of node {node.name}, {node.home}, is missing or empty, so nothing was "
+                f"changed; restore the folder, or remove the node's entry from {network_file}"
+            )
+
+
 def require_listed_http_ports(nodes: Iterable[NodeEntry]) -> None:
     """Raise :class:`UsageError` if a node would not listen on its port in ``network.json``."""
     for node in nodes:
