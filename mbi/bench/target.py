@@ -135,7 +135,10 @@ def temporary_network(
     Yields:
         The network, and the key of an account that can fund the benchmark.
     """
-    require_free_ports(nodes)
+    try:
+        require_free_ports(nodes)
+    except UsageError as error:
+        raise UsageError(f"{error}; to measure a running network instead, use --url URL") from error
     on_progress(f"starting a temporary network (validators: {len(nodes)})")
     with tempfile.TemporaryDirectory(prefix="mbi-bench-", ignore_cleanup_errors=True) as directory:
         # Without a seed, the keys are random.
