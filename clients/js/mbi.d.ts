@@ -93,6 +93,8 @@ export class MbiError extends Error {
   code: string;
   /** The HTTP status, if the error is a response. */
   status?: number;
+  /** Whether a redirect led to this error. A node may then have processed the original request. */
+  wasRedirected?: boolean;
   /** The transaction that `send` made. */
   transactionId?: string;
   /** For `idempotency_duplicate` and `idempotency_conflict`, the transaction that used the key. */

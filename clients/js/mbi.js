@@ -240,6 +240,15 @@ const IN_FLIGHT_MAX = 32;
 const RETRY_AFTER_S_MAX = 10;
 /** The pause before `send` repeats a request, unless the node asks for another one. */
 const RETRY_PAUSE_MS = 500;
+/** The longest time for which a node holds a submission until the transaction is final. */
+const LONG_POLL_MS_MAX = 10_000;
+/** The shortest such time. It lets a submission at the deadline of `send` still succeed. */
+const LONG_POLL_MS_MIN = 500;
+/**
+ * The statuses with which a proxy refuses a request before passing it on: it lacks credentials, or
+ * is too large. Any other status may be that of a page that replaces a node's lost response.
+ */
+const NOT_FORWARDED_STATUSES = [401, 407, 413];
 /** A node rejects a transaction that expires more than ten minutes in the future. */
 const VALIDITY = integer(1, 600_000);
 /** Timers cannot wait longer than this. */
@@ -252,6 +261,12 @@ const CONCLUSIVE_CODES = ["expired", "idempotency_duplicate", "idempotency_confl
 
 const isClaim = (operation) => operation.type === "affirm_settlement" && Boolean(operation.secret);
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+const timeLeftMs = (deadlineMs) => Math.max(0, Math.ceil(deadlineMs - performance.now()));
+
+/** Wait before `send` repeats a request, but not beyond its deadline. */
+function pauseBeforeRetry(retryAfterMs, deadlineMs) {
+  return sleep(Math.min(retryAfterMs || RETRY_PAUSE_MS, timeLeftMs(deadlineMs)));
+}
 
 /** Repeat a task that only reads, after each temporary error until the deadline has passed. */
 async function retryReads(deadlineMs, task) {
@@ -262,7 +277,7 @@ async function retryReads(deadlineMs, task) {
       const { code, status } = error;
       const isTemporary = code === "unreachable" || status === 429 || status >= 500;
       if (!isTemporary || performance.now() >= deadlineMs) throw error;
-      await sleep(error.retryAfterMs || RETRY_PAUSE_MS);
+      await pauseBeforeRetry(error.retryAfterMs, deadlineMs);
     }
   }
 }
@@ -302,6 +317,38 @@ function parseJson(bytes) {
   } catch {
     return null;
   }
+}
+
+/**
+ * Tell a node's error from a proxy's JSON, which may have a `code` such as `expired` too. A proxy
+ * can also pass on a node's error about the proxy's outage page, with the status of the outage.
+ */
+function isNodesError(problem, status) {
+  const hasCode = typeof problem?.code === "string" && problem.type === `/problems/${problem.code}`;
+  return hasCode && (problem.status ?? status) === status;
+}
+
+/** Tell a node's response to a submission, or to a request for test money, from a proxy's JSON. */
+function isNodesResult(path, result) {
+  const isOutcome = (outcome) => /^[0-9a-f]{64}$/.test(outcome?.id) && Boolean(outcome.status);
+  switch (path.split("?")[0]) {
+    case "/v1/transactions":
+      return isOutcome(result);
+    case "/v1/transactions/batch":
+      return Array.isArray(result.items);
+    case "/dev/faucet":
+      return isOutcome(result.outcome);
+    default:
+      return true;
+  }
+}
+
+/** Return whether the error of a submission may have come in place of a node's lost response. */
+function mayHideAcceptance(error) {
+  if (error.wasRedirected) return true;
+  if (error.code === "unexpected_response") return !NOT_FORWARDED_STATUSES.includes(error.status);
+  // Every node knows the path of a submission, so this one was asked for a proxy's outage page.
+  return error.code === "unknown_path";
 }
 
 /** Runs a limited number of tasks at once. The other tasks wait in their order of arrival. */
@@ -378,35 +425,44 @@ export class Client {
       options.headers = { ...this.#headers, "Content-Type": "application/json" };
       options.body = JSON.stringify(body);
     }
-    const result = parseJson(await this.#fetch(path, options));
-    if (result === null) throw this.#unexpectedResponse(path, 200);
+    const { response, bytes } = await this.#fetch(path, options);
+    const result = parseJson(bytes);
+    const isForeign = result === null || (body !== undefined && !isNodesResult(path, result));
+    if (isForeign) {
+      const { status, redirected: wasRedirected } = response;
+      throw this.#unexpectedResponse(path, { status, wasRedirected });
+    }
     return result;
   }
 
   /** Download a binary file, such as a proof. It throws the errors of {@link Client#request}. */
-  download(path) {
-    return this.#fetch(path, {});
+  async download(path) {
+    const { bytes } = await this.#fetch(path, {});
+    return bytes;
   }
 
   async #fetch(path, options) {
     // Without the slash, the path would extend the host name, and the credentials would go there.
     expect(typeof path === "string" && path.startsWith("/"), "path", "a path such as /v1/…", path);
     const fetchOnce = () => this.#fetchOnce(path, options);
+    let wasRedirected = false;
     for (let retries = 0; ; retries += 1) {
       const { response, bytes } = await this.#requestSlots.run(fetchOnce);
-      if (response.ok) return bytes;
+      if (response.ok) return { response, bytes };
+      wasRedirected ||= response.redirected;
+      const { status } = response;
       const problem = parseJson(bytes);
-      // A proxy's JSON may have the code `not_found` too, which would pass for a missing record.
-      const isForeign = response.status === 404 && problem?.type !== `/problems/${problem?.code}`;
-      if (typeof problem?.code !== "string" || isForeign) {
-        throw this.#unexpectedResponse(path, response.status);
-      }
       const retryAfterS = Number(response.headers.get("Retry-After") ?? 1);
       const retryAfterMs = 1000 * Math.min(retryAfterS, RETRY_AFTER_S_MAX);
+      if (!isNodesError(problem, status)) {
+        const fields = { status, wasRedirected };
+        if (status === 429) fields.retryAfterMs = retryAfterMs;
+        throw this.#unexpectedResponse(path, fields);
+      }
       if (!RATE_LIMIT_CODES.includes(problem.code) || retries === RATE_LIMIT_RETRIES) {
-        const fields = { ...problem, status: response.status, retryAfterMs };
+        const fields = { ...problem, status, retryAfterMs, wasRedirected };
         if (problem.original_id) fields.originalId = problem.original_id;
-        const mayBeWrongUrl = [404, 405].includes(response.status) && problem.code !== "not_found";
+        const mayBeWrongUrl = [404, 405].includes(status) && problem.code !== "not_found";
         const message = mayBeWrongUrl ? `${this.url}${path}: ${problem.detail}` : problem.detail;
         throw new MbiError(problem.code, message, fields);
       }
@@ -429,12 +485,13 @@ export class Client {
     }
   }
 
-  #unexpectedResponse(path, status) {
+  #unexpectedResponse(path, fields) {
+    const { status } = fields;
     let message = `the response (HTTP ${status}) of ${this.url}${path} does not come from a node`;
     if (status === 413) {
       message += "; the request is too large for the proxy, so raise its limit to the node's 1 MiB";
     }
-    return new MbiError("unexpected_response", message, { status });
+    return new MbiError("unexpected_response", message, fields);
   }
 
   /** Get the binary layout of operations, events and records. It is cached after the first call. */
@@ -502,7 +559,9 @@ export class Client {
    *   `unknown` mean that the transaction may still succeed, so do not sign it again.
    * @throws {MbiError} If the node rejects the transaction. The code `idempotency_duplicate` means
    *   that the transaction `originalId` carried out the request earlier: this one is not a new
-   *   payment, and the request must not be signed again.
+   *   payment, and the request must not be signed again. After `unreachable` or
+   *   `unexpected_response`, and after any error that has `wasRedirected`, a node may have accepted
+   *   the transaction. Submit the same bytes again, and do not sign it again.
    */
   async submit(signed, ...surplus) {
     rejectSurplus(surplus, "submit(signed), and give an idempotency key to sign");
@@ -673,12 +732,14 @@ export class Client {
    * Throw `idempotency_conflict` if that transaction made another request.
    */
   async #findOriginal(sender, idempotencyKey, requestHash) {
-    const query = new URLSearchParams({ key: idempotencyKey });
-    const entry = await this.request(`/v1/idempotency-keys/${sender}?${query}`).catch((error) => {
+    const path = `/v1/idempotency-keys/${sender}?${new URLSearchParams({ key: idempotencyKey })}`;
+    const entry = await this.request(path).catch((error) => {
       if (error.code === "not_found") return null;
       throw error;
     });
     if (entry === null) return null;
+    // A proxy's JSON would pass for a conflict.
+    if (!entry.request_hash) throw this.#unexpectedResponse(path, { status: 200 });
     const { transaction_id: id, height } = entry;
     if (entry.request_hash !== requestHash) throw conflictError(idempotencyKey, id);
     return { id, height, replayed: true };
@@ -688,12 +749,16 @@ export class Client {
   async #awaitOutcome(signed, deadlineMs, findOriginal) {
     // Once a node may have accepted the transaction, a later rejection proves nothing.
     let mayBeAccepted = false;
+    let proxyAdvice = "";
     for (;;) {
       let outcome;
       let isTemporary = false;
       let isPruned = false;
       try {
-        outcome = await this.submit(signed);
+        const allowedMs = Math.max(timeLeftMs(deadlineMs), LONG_POLL_MS_MIN);
+        const waitMs = Math.min(allowedMs, LONG_POLL_MS_MAX);
+        const path = `/v1/transactions?wait=finalized&timeout=${waitMs / 1000}`;
+        outcome = await this.request(path, { tx: signed.tx });
         mayBeAccepted = true;
       } catch (error) {
         outcome = { status: "rejected", code: error.code, detail: error.message };
@@ -706,6 +771,13 @@ export class Client {
         // A node that is behind has not accepted the transaction. A proxy's 503 proves nothing.
         const isDeferred = error.status === 503 && error.type === "/problems/not_ready";
         mayBeAccepted ||= !isRejection && !isDeferred;
+        if (mayHideAcceptance(error)) {
+          mayBeAccepted = true;
+          outcome.code = null; // Not even a conclusive code can be believed.
+          const redirect = error.wasRedirected ? "a redirect and then " : "";
+          const answer = `${redirect}HTTP ${error.status}`;
+          proxyAdvice = `an attempt got ${answer}, so check the URL and any proxy; `;
+        }
       }
       const isFinal = ["finalized", "failed"].includes(outcome.status);
       if (isFinal || CONCLUSIVE_CODES.includes(outcome.code)) return outcome;
@@ -724,11 +796,11 @@ export class Client {
       if (isLate) {
         const reason = outcome.detail ?? `its status is ${outcome.status}`;
         const message =
-          `the outcome of transaction ${signed.id} is unknown (${reason}); ` +
+          `the outcome of transaction ${signed.id} is unknown (${reason}); ${proxyAdvice}` +
           "look it up, or repeat the call if it has an idempotency key";
         throw new MbiError("outcome_unknown", message, { transactionId: signed.id });
       }
-      await sleep(outcome.retryAfterMs || RETRY_PAUSE_MS);
+      await pauseBeforeRetry(outcome.retryAfterMs, deadlineMs);
     }
   }
 }

@@ -55,7 +55,8 @@ test("a request that is rate limited is sent again", async (context) => {
   const codes = ["rate_limited", "too_many_connections", "sender_quota"];
   const server = createServer((request, response) => {
     response.writeHead(429, { "Retry-After": "0", Connection: "close" });
-    response.end(JSON.stringify({ code: codes.shift() }));
+    const code = codes.shift();
+    response.end(JSON.stringify({ type: `/problems/${code}`, code }));
   });
   await new Promise((resolve) => server.listen(0, "127.0.0.1", resolve));
   context.after(() => server.close());
@@ -93,7 +94,7 @@ test("without the global crypto object, the error names the Node.js version", as
 test("no request may be answered from a cache", async (context) => {
   const { mock } = context.mock.method(globalThis, "fetch", async () => Response.json({}));
   await client.request("/v1/status");
-  await client.request("/v1/transactions", { tx: "" });
+  await client.request("/v1/transactions/simulate", { tx: "" });
   await client.download("/v1/state/00/proof");
   const modes = mock.calls.map((call) => call.arguments[1].cache);
   assert.deepEqual(modes, ["no-store", "no-store", "no-store"]);

@@ -342,7 +342,7 @@ test("a failure to give up a key is an unknown outcome, which forbids a refund",
 });
 
 function respondWithProblem(response, status, code) {
-  response.writeHead(status).end(JSON.stringify({ code, detail: code }));
+  response.writeHead(status).end(JSON.stringify({ type: `/problems/${code}`, code, detail: code }));
 }
 
 test("after a lost response, a rejection is not believed and nothing is paid twice", async (context) => {
@@ -391,6 +391,105 @@ test("a call that never gets an outcome says that the outcome is unknown", async
     return badGateway(request, response);
   };
   await assert.rejects(pay(patient, "1"), { code: "outcome_unknown", transactionId: /^\w{64}$/ });
+});
+
+/** Move the clock of `send` past its deadline, and return a function that moves it back. */
+function passDeadline(context) {
+  const { mock } = context.mock.method(performance, "now", () => Infinity);
+  return () => mock.restore();
+}
+
+test("a proxy's page in place of the node's response is an unknown outcome", async (context) => {
+  const proxy = await startProxy(context, client.url);
+  const nodesError = (code, status) => JSON.stringify({ type: `/problems/${code}`, code, status });
+  const pages = [
+    ...[200, 403, 404, 405, 429].map((status) => [status, "<h1>Back soon</h1>"]),
+    [200, '{"id": "request-7", "status": "failed"}'],
+    [200, '{"code": "expired"}'],
+    [400, '{"code": "expired"}'],
+    // The proxy has asked another node for its page.
+    [404, nodesError("unknown_path", 404)],
+    [403, nodesError("invalid_parameter", 400)],
+  ];
+  for (const [status, body] of pages) {
+    let restoreClock;
+    proxy.intercept = (request, response, pass) => {
+      if (request.method !== "POST") return pass();
+      restoreClock = passDeadline(context);
+      return response.writeHead(status).end(body);
+    };
+    const message = new RegExp(`HTTP ${status}, so check the URL and any proxy`);
+    await assert.rejects(pay(new Client(proxy.url), "1"), { code: "outcome_unknown", message });
+    restoreClock();
+  }
+});
+
+test("a proxy that asks for credentials or a smaller request has passed nothing on", async (context) => {
+  const proxy = await startProxy(context, client.url);
+  for (const status of [401, 413]) {
+    proxy.intercept = (request, response, pass) =>
+      request.method === "POST" ? response.writeHead(status).end('{"code": "expired"}') : pass();
+    await assert.rejects(pay(new Client(proxy.url), "1"), { code: "unexpected_response" });
+  }
+});
+
+test("after a redirect or a proxy's 429, no rejection is believed", async (context) => {
+  const proxy = await startProxy(context, client.url);
+  const redirect = (response) => response.writeHead(307, { Location: `${proxy.url}/page` }).end();
+  const problem = (status, code) => (response) => respondWithProblem(response, status, code);
+  const sequences = [
+    [redirect, problem(422, "expired")],
+    [redirect, (response) => response.writeHead(401).end()],
+    [redirect, problem(429, "rate_limited"), problem(422, "account_suspended")],
+    [(response) => response.writeHead(429).end(), problem(422, "account_suspended")],
+  ];
+  for (const [first, ...later] of sequences) {
+    let isFirst = true;
+    proxy.intercept = (request, response, pass) => {
+      if (request.method !== "POST") return pass();
+      if (!isFirst) return later.length > 0 ? later.shift()(response) : pass();
+      isFirst = false;
+      return pass(() => first(response));
+    };
+    assert.equal(await amountPaidDuring(() => pay(new Client(proxy.url), "5")), 5n);
+  }
+});
+
+test("a gateway's JSON is neither an outcome, nor test money, nor a conflict", async (context) => {
+  const proxy = await startProxy(context, client.url);
+  const gateway = new Client(proxy.url);
+  const signed = await gateway.sign(key, key.address, [payment("1")]);
+  const maintenance = (response) => response.end('{"message": "maintenance"}');
+  proxy.intercept = (request, response) => maintenance(response);
+  const foreign = { code: "unexpected_response" };
+  await assert.rejects(gateway.submit(signed), foreign);
+  await assert.rejects(gateway.request("/v1/transactions/batch", [signed.tx]), foreign);
+  await assert.rejects(gateway.request("/dev/faucet", {}), foreign);
+  proxy.intercept = (request, response, pass) => {
+    if (request.url.startsWith("/v1/idempotency-keys")) return maintenance(response);
+    if (request.method !== "POST") return pass();
+    passDeadline(context);
+    return respondWithProblem(response, 410, "pruned");
+  };
+  await assert.rejects(pay(gateway, "1", { idempotencyKey: "A" }), { code: "outcome_unknown" });
+});
+
+test("a submission waits only for the time that is left, but is made even if none is", async (context) => {
+  const proxy = await startProxy(context, client.url);
+  let nowMs = 0;
+  context.mock.method(performance, "now", () => nowMs);
+  for (const [elapsedMs, expected] of [[0, "10"], [27_500, "2.5"], [40_000, "0.5"]]) {
+    nowMs = 0;
+    const timeouts = [];
+    proxy.intercept = (request, response, pass) => {
+      nowMs = elapsedMs;
+      if (request.method !== "POST") return pass();
+      timeouts.push(new URL(request.url, proxy.url).searchParams.get("timeout"));
+      return respondWithProblem(response, 422, "account_suspended");
+    };
+    await assert.rejects(pay(new Client(proxy.url), "1"), { code: "account_suspended" });
+    assert.deepEqual(timeouts, [expected]);
+  }
 });
 
 // --- Connections ---------------------------------------------------------------------------------
