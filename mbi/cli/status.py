@@ -86,15 +86,15 @@ def wait(session: Session, height: int | None, can_stop: str | None) -> None:
     while True:
         try:
             if can_stop is not None:
-                _require_can_stop(client.get("/v1/consensus"), can_stop)
+                _require_can_stop(_get_from_node(session, "/v1/consensus", "validators"), can_stop)
                 text = f"{can_stop} can be stopped: the other validators that vote form a quorum"
                 session.output.result({"can_stop": True}, text)
                 return
             if height is None:
-                client.get("/readyz")  # Raises an error unless the node is ready.
+                _get_from_node(session, "/readyz", "checks")  # This fails unless the node is ready.
                 session.output.result({"ready": True}, f"node {client.url} is ready")
                 return
-            current_height = int(client.get("/v1/status")["height"])
+            current_height = int(_get_from_node(session, "/v1/status", "chain_id")["height"])
             progress = f"node {client.url} is at height {current_height}"
             if current_height >= height:
                 session.output.result({"height": current_height}, progress)
@@ -106,6 +106,18 @@ def wait(session: Session, height: int | None, can_stop: str | None) -> None:
         if time.monotonic() > deadline:
             raise last_error
         time.sleep(POLL_INTERVAL_S)
+
+
+def _get_from_node(session: Session, path: str, field: str) -> Json:
+    """Return a document, or raise Unreachable if it lacks a field that a node would send."""
+    client = session.client()
+    document = client.get(path)
+    if not isinstance(document, dict) or field not in document:
+        raise Unreachable(
+            f"{client.url} responded to GET {path} with JSON that is not a node's response; "
+            "check the URL and any proxy"
+        )
+    return document
 
 
 def _require_can_stop(consensus: dict[str, Any], name: str) -> None:

@@ -28,6 +28,7 @@ import msgspec
 from ledger.errors import PicklableError, quote_input
 from mbi.errors import ApiProblem, MbiError, NotReady, Unreachable, UsageError
 from mbi.results import Json
+from mbi.sdk.responses import is_nodes_error, is_nodes_result
 from mbi.sdk.steps import (
     JSON,
     RESPONSE_BYTES_MAX,
@@ -58,13 +59,15 @@ BACKOFF_S_MAX: Final = 2.0
 _NODES_PER_TIMEOUT: Final = 3
 """The number of unresponsive nodes that a call must be able to try within its timeout."""
 
-PROBLEM_JSON: Final = "application/problem+json"
 NOT_FOUND: Final = "not_found"
 """The error for a missing record. The status 404 alone may also mean that the URL is wrong."""
 NODE_SPECIFIC_CODES: Final = frozenset({"pruned", "cursor_ahead", "forbidden_origin"})
 """The errors for which a retry is pointless at the same node, but may succeed at another node."""
 RATE_LIMIT_CODES: Final = frozenset({"rate_limited", "too_many_connections"})
 """The errors with which a node asks a client to slow down, without processing its request."""
+NOT_FORWARDED_STATUSES: Final = frozenset({401, 407, 413})
+"""The statuses with which a proxy refuses a request before passing it on: it lacks credentials, or
+is too large. Any other status may be that of a page that replaces a node's lost response."""
 
 
 class Call(msgspec.Struct, kw_only=True):
@@ -86,6 +89,8 @@ class Call(msgspec.Struct, kw_only=True):
     """Whether the request may be sent again if a node may already have processed it."""
     was_unanswered: bool = False
     """Set by the pool if a node may have processed the request, but its response was lost."""
+    proxy_error: str = ""
+    """Set by the pool to describe the last response that may have replaced that of a node."""
 
     @property
     def method(self) -> str:
@@ -296,32 +301,27 @@ def _decode(node: NodeUrl, call: Call, result: Response | NoResponse) -> Any:
         call.was_unanswered |= result.was_connected
         raise _connection_failure(node, call, result)
     is_success = HTTPStatus.OK <= result.status < HTTPStatus.MULTIPLE_CHOICES
+    path = plain_text(call.path).partition("?")[0]
     if is_success and _media_type(result) == call.accept:
         if call.accept in STREAMED_TYPES:
             return result.stream
         if call.accept != JSON:
             return result.body
         document = _parse_json(result.body)
-        if document is not None:
+        if is_nodes_result(call.method, path, document):
             return document
-    if not is_success and _media_type(result) == PROBLEM_JSON:
+    if not is_success:
         problem = _parse_json(result.body)
-        if _is_problem_of_a_node(result.status, problem):
+        if is_nodes_error(call.method, path, result.status, problem):
             # An internal error may have occurred after the node had acted on the request.
             call.was_unanswered |= result.status == HTTPStatus.INTERNAL_SERVER_ERROR
             raise _problem_error(node, call, result, problem)
-    # No node sends a response like this one, so it probably comes from a proxy. The node may still
-    # have processed the request: the proxy may have altered a successful response, or may be
-    # reporting with 502 or 504 that it lost its connection to the node.
-    call.was_unanswered |= is_success or result.status >= HTTPStatus.INTERNAL_SERVER_ERROR
-    raise _foreign_response(node, call, result)
-
-
-def _is_problem_of_a_node(status: int, document: Any) -> bool:
-    if not isinstance(document, dict) or "code" not in document:
-        return False
-    # A proxy's 404 may have the code `not_found` too, which would pass for a missing record.
-    return status != HTTPStatus.NOT_FOUND or document.get("type") == f"/problems/{document['code']}"
+    # No node sends a response like this one, so it probably comes from a proxy.
+    failure = _foreign_response(node, call, result)
+    if result.status not in NOT_FORWARDED_STATUSES:
+        call.was_unanswered = True
+        call.proxy_error = str(failure.error)
+    raise failure
 
 
 def _problem_error(

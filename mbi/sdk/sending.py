@@ -7,8 +7,9 @@ rules make retries safe (ADR 0042):
 2. A request is signed again only after a node has reported that its transaction expired without
    being executed. A node that has pruned the relevant blocks cannot tell, so the outcome is then
    unknown.
-3. A transaction that any node may have accepted can take effect until it expires. If a later
-   attempt is rejected for a reason other than expiry, the client therefore keeps trying.
+3. A transaction that any node may have accepted can take effect until it expires. That includes one
+   that a proxy has answered (:mod:`mbi.sdk.responses`). If a later attempt is rejected for a reason
+   other than expiry, the client therefore keeps trying.
 4. Every attempt carries the request's idempotency key, and the chain lets at most one of them
    succeed (``ledger.idempotency``). A request with a key is therefore safe to repeat even after the
    application has crashed.
@@ -24,7 +25,7 @@ from __future__ import annotations
 import time
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
@@ -82,6 +83,8 @@ class _Submission(msgspec.Struct, kw_only=True):
     """Whether the current node is believed to have the transaction, as pending or final."""
     may_take_effect: bool = False
     """Whether any node has accepted the current transaction, or may have done so."""
+    proxy_error: str = ""
+    """The last response of a proxy that left it open whether a node has accepted the request."""
     result: Result | None = None
 
     @property
@@ -225,12 +228,16 @@ def _complete_all(pool: NodePool, submissions: Sequence[_Submission]) -> Steps[l
             summary = f"the outcome of transaction {ids[0]} is unknown"
         else:
             summary = f"{len(unresolved)} of {len(submissions)} requests have no result yet"
+        cause = _describe(error)
+        proxy_error = next((item.proxy_error for item in unresolved if item.proxy_error), "")
+        if proxy_error not in cause:
+            cause += f"; earlier, {proxy_error}"
         if all(item.is_safe_to_repeat for item in submissions):
             advice = "it is safe to repeat this call"
         else:
             advice = "repeating a request that has no idempotency key can make it take effect twice"
         raise OutcomeUnknown(
-            f"{summary}: {_describe(error)}; {advice}",
+            f"{summary}: {cause}; {advice}",
             transaction_ids=ids,
             results=[item.result for item in submissions],
         ) from error
@@ -255,12 +262,11 @@ def _split_into_batches(submissions: Sequence[_Submission]) -> Iterable[list[_Su
         yield batch
 
 
-def _require_outcomes(call: Call, response: Any, count: int) -> list[Json]:
+def _require_outcomes(call: Call, response: Json, count: int) -> list[Json]:
     """Return the outcomes of a batch. A response without all of them counts as lost."""
-    match response:
-        case {"items": list(items)} if len(items) == count:
-            if all(isinstance(item, dict) and "status" in item for item in items):
-                return items
+    outcomes: list[Json] = response["items"]
+    if len(outcomes) == count:
+        return outcomes
     call.was_unanswered = True
     raise Unreachable("the response lacks the outcomes of the transactions; check any proxy")
 
@@ -350,6 +356,7 @@ class _Batch:
             # If the response to any attempt was lost, that node may have accepted the transactions.
             for submission in submissions:
                 submission.may_take_effect |= call.was_unanswered
+                submission.proxy_error = call.proxy_error or submission.proxy_error
         # Record all acceptances first, because handling another outcome can raise an error.
         for submission, outcome in zip(submissions, outcomes, strict=True):
             submission.is_accepted = outcome["status"] in ("pending", "finalized", "failed")

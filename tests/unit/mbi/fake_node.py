@@ -50,7 +50,7 @@ class FakeNode:
         self.first_heights: Iterator[int] = repeat(0)
         """The ``first_height`` of each further page of a list."""
         self.documents: dict[str, Any] = {
-            "/readyz": {"ready": True},
+            "/readyz": {"ready": True, "checks": []},
             "/v1/status": self.status,
             "/v1/peers": {"items": []},
             "/v1/assets/issuer/MYR": {"asset": {"id": "issuer/MYR", "decimals": 2}},

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import socket
 from contextlib import closing
 
@@ -31,6 +32,20 @@ def html(status: int) -> bytes:
     return http_response(status, "text/html", b"<h1>A proxy</h1>")
 
 
+def json_response(status: int, document: object, content_type: str = "application/json") -> bytes:
+    return http_response(status, content_type, json.dumps(document).encode())
+
+
+GATEWAY_RESULTS = [
+    {"message": "maintenance"},
+    {"id": "request-7", "status": "failed"},
+    {"ready": True, "height": 99, "outcome": {"status": "failed"}},
+    ["maintenance"],
+]
+UNKNOWN_PATH = {"type": "/problems/unknown_path", "code": "unknown_path", "status": 404}
+INVALID_PARAMETER = {"type": "/problems/invalid_parameter", "code": "invalid_parameter"}
+
+
 @pytest.mark.usefixtures("keys")
 @pytest.mark.parametrize(
     ("path", "response", "command", "exit_code", "message"),
@@ -46,7 +61,9 @@ def html(status: int) -> bytes:
         (SUBMIT, TRUNCATED_RESPONSE, SEND, ExitCode.UNKNOWN, RETRY_IS_SAFE),
         (SUBMIT, html(502), SEND, ExitCode.UNKNOWN, RETRY_IS_SAFE),
         (SUBMIT, html(413), SEND, ExitCode.UNREACHABLE, "too large for the proxy"),
-        (SUBMIT, html(404), SEND, ExitCode.UNREACHABLE, "not a node"),
+        (SUBMIT, html(401), SEND, ExitCode.UNREACHABLE, "check the credentials"),
+        (SUBMIT, html(407), SEND, ExitCode.UNREACHABLE, "not a node"),
+        ("/v1/status", html(404), SEND, ExitCode.UNREACHABLE, "not a node"),
         (f"{SUBMIT}/{ID}", NO_RESPONSE, f"{SEND} --wait", ExitCode.UNKNOWN, "mbi tx wait "),
     ],
 )
@@ -55,6 +72,55 @@ def test_failed_request_has_the_matching_exit_code(
 ) -> None:
     node.documents[path] = response
     assert message in mbi(command, exit_code).err
+
+
+@pytest.mark.usefixtures("keys")
+@pytest.mark.parametrize(
+    "response",
+    [
+        *(html(status) for status in (200, 302, 403, 404, 405, 429)),
+        *(json_response(200, document) for document in GATEWAY_RESULTS),
+        json_response(400, {"code": "expired"}, "application/problem+json"),
+        json_response(503, {"code": "maintenance"}, "application/problem+json"),
+        # The proxy has asked another node for its outage page.
+        json_response(404, UNKNOWN_PATH, "application/problem+json"),
+        json_response(502, INVALID_PARAMETER | {"status": 400}, "application/problem+json"),
+    ],
+)
+def test_proxys_answer_to_a_submission_is_an_unknown_outcome(
+    node: FakeNode, response: bytes
+) -> None:
+    node.documents[SUBMIT] = response
+    error = mbi(SEND, ExitCode.UNKNOWN).err
+    assert f"HTTP {response.split()[1].decode()}" in error
+    assert "proxy" in error
+    assert RETRY_IS_SAFE in error
+
+
+@pytest.mark.usefixtures("keys")
+def test_nodes_rejection_is_recognized_without_its_headers(node: FakeNode) -> None:
+    node.documents[SUBMIT] = json_response(400, INVALID_PARAMETER, "text/plain")
+    assert mbi_json(SEND, ExitCode.FAILED)["error"]["reason"] == "invalid_parameter"
+
+
+@pytest.mark.usefixtures("keys")
+@pytest.mark.parametrize("document", GATEWAY_RESULTS)
+@pytest.mark.parametrize(
+    ("path", "command", "exit_code"),
+    [
+        (f"{SUBMIT}/{ID}", f"{SEND} --wait", ExitCode.UNKNOWN),
+        (f"{SUBMIT}/{ID}", f"tx wait {ID}", ExitCode.UNREACHABLE),
+        ("/dev/faucet", "account new mary", ExitCode.UNKNOWN),
+        ("/readyz", "wait --timeout 0.1", ExitCode.UNREACHABLE),
+        ("/v1/status", "wait --height 1 --timeout 0.1", ExitCode.UNREACHABLE),
+        ("/v1/consensus", "wait --can-stop gov-1 --timeout 0.1", ExitCode.UNREACHABLE),
+    ],
+)
+def test_gateways_json_is_not_taken_for_a_nodes_result(
+    node: FakeNode, document: object, path: str, command: str, exit_code: ExitCode
+) -> None:
+    node.documents[path] = json_response(200, document)
+    mbi(command, exit_code)
 
 
 @pytest.mark.parametrize(
@@ -71,7 +137,7 @@ def test_failed_request_has_the_matching_exit_code(
 def test_advice_after_a_wait_ends(
     node: FakeNode, document: dict[str, object], is_ready: bool, advice: str
 ) -> None:
-    node.documents[f"{SUBMIT}/{ID}"] = document | {"first_time_ms": 10**12}
+    node.documents[f"{SUBMIT}/{ID}"] = document | {"id": ID, "first_time_ms": 10**12}
     node.status["ready"] = is_ready
     error = mbi_json(f"tx wait {ID} --timeout 0.01", ExitCode.UNKNOWN)["error"]
     assert advice in error["detail"]

@@ -43,7 +43,7 @@ def post(request: pytest.FixtureRequest) -> Post:
     [
         (NO_RESPONSE, mbi.OutcomeUnknown),
         (TRUNCATED_RESPONSE, mbi.OutcomeUnknown),
-        (REDIRECT, mbi.Unreachable),
+        (REDIRECT, mbi.OutcomeUnknown),
     ],
 )
 def test_request_is_neither_repeated_nor_redirected(
@@ -81,7 +81,7 @@ def test_proxy_settings_of_the_environment_are_ignored(
     for name in ("no_proxy", "NO_PROXY"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")
-    assert post(node.url, "/readyz") == {"ready": True}
+    assert post(node.url, "/readyz")["ready"]
 
 
 @pytest.fixture

@@ -1,0 +1,72 @@
+"""Tells a node's JSON documents from those of a proxy.
+
+A proxy can answer with any status and any JSON after it has passed a request on, and can strip the
+headers of a node's response. Only the document itself therefore shows who has answered.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Final
+
+_TRANSACTION_ID: Final = re.compile(r"[0-9a-f]{64}")
+_TRANSACTION_PATH: Final = re.compile(r"/v1/transactions/[0-9a-f]{64}")
+_SUBMISSION_PATHS: Final = ("/v1/transactions", "/v1/transactions/batch")
+_TRANSACTION_STATUSES: Final = (
+    "pending",
+    "finalized",
+    "duplicate",
+    "failed",
+    "rejected",
+    "expired",
+    "unknown",
+)
+
+
+def is_nodes_error(method: str, path: str, status: int, document: Any) -> bool:
+    """Return whether a document is the error with which a node has answered this very request.
+
+    A proxy that looks for its outage page on another node passes on that node's error. It either
+    keeps the status of the outage, or reports that the node does not know the page's path.
+    """
+    match document:
+        case {"code": "unknown_path"} if method == "POST" and path in _SUBMISSION_PATHS:
+            return False
+        case {"code": str(code), "type": type_}:
+            return bool(type_ == f"/problems/{code}" and document.get("status", status) == status)
+    return False
+
+
+def is_nodes_result(method: str, path: str, document: Any) -> bool:
+    """Return whether the document of a successful response has the form that a node gives it.
+
+    This checks only the routes that report the outcome of a transaction. Any document passes for
+    another route.
+    """
+    match method, path:
+        case "POST", "/v1/transactions":
+            return _is_outcome(document)
+        case "POST", "/v1/transactions/batch":
+            items = document["items"] if _has_fields(document, "items") else None
+            return isinstance(items, list) and bool(items) and all(map(_is_batch_item, items))
+        case "POST", "/dev/faucet":
+            return _has_fields(document, "outcome") and _is_outcome(document["outcome"])
+        case "GET", _ if _TRANSACTION_PATH.fullmatch(path):
+            return _is_outcome(document)
+    return document is not None
+
+
+def _is_outcome(document: Any) -> bool:
+    match document:
+        case {"id": str(transaction_id), "status": status} if status in _TRANSACTION_STATUSES:
+            return _TRANSACTION_ID.fullmatch(transaction_id) is not None
+    return False
+
+
+def _is_batch_item(item: Any) -> bool:
+    """Unlike other outcomes, an item has no id if the node rejected it without decoding it."""
+    return _has_fields(item, "status", "code", "detail", "retry_after_s")
+
+
+def _has_fields(document: Any, *names: str) -> bool:
+    return isinstance(document, dict) and all(name in document for name in names)
