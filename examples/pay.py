@@ -111,9 +111,10 @@ wire = msgpack.packb([*body, [signature]])
 
 # HTTP status 200 does not mean that the payment succeeded.
 outcome = call(f"{api}/transactions?wait=finalized&timeout=30", wire)
-if outcome["status"] == "finalized":
+status = outcome.get("status") if isinstance(outcome, dict) else None  # A proxy may have answered.
+if status == "finalized":
     print("paid in", outcome["id"])
-elif outcome["status"] == "duplicate":
+elif status == "duplicate":
     print("paid earlier in", outcome["original_id"])
 else:
     exit_unconfirmed(json.dumps(outcome))

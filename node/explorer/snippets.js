@@ -53,6 +53,7 @@ export const SNIPPETS = [
     note:
       "Paste this into a shell that has curl 7.82, OpenSSL 3, jq and xxd. Only the status " +
       "“finalized” means that this transaction paid, and “duplicate” that an earlier one did. " +
+      "After a proxy's error page, or no response, the payment may still have been made. " +
       "You sign bytes that the node built, so use this method only with your own node, over " +
       "loopback or TLS.",
   },

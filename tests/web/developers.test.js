@@ -108,6 +108,14 @@ test("every route is listed under its resource, with an example or as a binary f
   await blocks.getByText("The response is a binary file").waitFor();
 });
 
+test("the faucet's form recognizes a gateway's JSON", async () => {
+  const maintenance = (route) => route.fulfill({ json: { message: "maintenance" } });
+  await page.route("**/dev/faucet", maintenance, { times: 1 });
+  await page.getByLabel("Public key or address").fill((await newKey()).publicKey);
+  await page.keyboard.press("Enter");
+  await waitForText(page, /The response is not from the node/);
+});
+
 test("a developer can get an account from the faucet and query it with Try it", async () => {
   const { publicKey, address } = await newKey();
   await page.getByLabel("Public key or address").fill(publicKey);

@@ -132,6 +132,7 @@ function Faucet() {
         headers: { "Content-Type": "application/json" },
         body: JSON.stringify({ [field]: recipient, amount: FAUCET_AMOUNT }),
       });
+      if (!outcome?.id) throw new Error("The response is not from the node; check any proxy.");
       const statusLink = html`<a href="tx/${outcome.id}">${outcome.status}</a>`;
       setMessage(html`Payment to <${Account} address=${address} />: ${statusLink}.`);
     } catch (error) {
