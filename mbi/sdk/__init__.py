@@ -15,4 +15,5 @@ The modules form layers, and none imports from a layer above its own::
     requests, keys          requests and their arguments; private keys
     pool, connections       choosing a node for each HTTP request; blocking HTTP connections
     steps, urls             the steps that the generators yield; node URLs and credentials
+    responses               telling a node's documents from those of a proxy
 """
