@@ -559,10 +559,13 @@ class Rulebook:
         settlement = self.state["settlement", name]
         for leg in settlement.legs:
             require(not self.is_frozen(self.account(leg.giver)), "account_frozen")
-        for leg in settlement.legs:
-            if leg.giver == self.actor_address and self.actor_address in settlement.waiting:
+        if self.actor_address in settlement.waiting:
+            own_legs = [leg for leg in settlement.legs if leg.giver == self.actor_address]
+            for leg in own_legs:
                 self.require_receiver(leg.receiver, leg.asset)
                 self.debit(self.actor_address, leg.asset, leg.receiver, leg.amount)
+            for leg in own_legs:
+                self.require_lockable(settlement, leg.asset)
         self.change("settlement", name, waiting=settlement.waiting - {self.actor_address})
         if settlement.waiting - {self.actor_address} or settlement.lock:
             return
@@ -576,6 +579,15 @@ class Rulebook:
             }
             self.change("asset", leg.asset, encumbrances=remaining)
         self.end(name, "receiver")
+
+    def require_lockable(self, settlement: Any, name: str) -> None:
+        asset = self.asset(name)
+        holders = {item.holder for item in asset.encumbrances.values() if item.is_charge}
+        if holders:
+            require(holders <= set(settlement.witnesses), "consent_missing")
+            moved = sum(leg.amount for leg in settlement.legs if leg.asset == name)
+            require(moved == asset.supply, "consent_missing")
+            require(self.is_alone, "consent_missing")
 
     def require_deliverable(self, settlement: Any, leg: Any) -> None:
         asset = self.asset(leg.asset)

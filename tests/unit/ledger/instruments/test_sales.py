@@ -5,9 +5,12 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from ledger.execution import simulate
+from ledger.genesis import validate_genesis
+from ledger.instruments.settlements import ProposeSettlement, settlement_id
 from ledger.instruments.titles import TitleDischarged
 from ledger.operation import Operation
-from ledger.records import Asset
+from ledger.records import Asset, Encumbrance
 from ledger.values import Digest
 from tests.support.chain import Chain
 from tests.support.genesis import MYR, address, make_economy
@@ -26,6 +29,7 @@ from tests.support.operations import (
     propose_settlement,
     title,
 )
+from tests.support.titles import locked_title_records
 
 
 @pytest.fixture
@@ -42,14 +46,20 @@ def offer(chain: Chain, shares: int = 2) -> Digest:
     return chain.propose("bob", propose_settlement(chain.until(), *legs, witnesses=("carol",)))
 
 
+def pledge(chain: Chain, shares: int = 2) -> ProposeSettlement:
+    """Return the terms that put alice's title in escrow for bob, with carol as the witness."""
+    return propose_settlement(chain.until(), leg("alice", "bob", LOT, shares), witnesses=("carol",))
+
+
 def encumbrance_count(chain: Chain) -> int:
     return len(chain.state.record(Asset.key(LOT)).encumbrances)
 
 
 def test_delivery_discharges_a_charge_that_the_seller_gave_to_the_witness(chain: Chain) -> None:
     sale = offer(chain)
-    by_witness = replace(affirm(sale), source=address("carol"))
-    receipt = chain.send("alice+carol", charge("carol", "alice"), affirm(sale), by_witness)
+    chain.expect_ok("alice", charge("carol", "alice"))
+    chain.expect_ok("alice", affirm(sale))
+    receipt = chain.send("carol", affirm(sale))
     assert TitleDischarged(LOT, address("carol"), DOCUMENT, ()) in receipt.events
     assert chain.balance("bob", LOT) == 2
     assert encumbrance_count(chain) == 0
@@ -70,19 +80,67 @@ def test_an_owner_cannot_slip_a_charge_in_before_an_exchange_that_both_sides_hav
     chain.expect_ok("alice+bob", discharge(), *exchange)
 
 
-def test_delivery_keeps_the_buyers_charge_and_a_witnesss_caveat(chain: Chain) -> None:
+@pytest.mark.parametrize(
+    ("holder", "condition"),
+    [("alice", "is not a witness"), ("carol", "must be the only one in its transaction")],
+)
+def test_a_lender_pays_nothing_for_the_pledge_of_a_title_that_was_charged_meanwhile(
+    chain: Chain, holder: str, condition: str
+) -> None:
+    signed = chain.transaction("alice+bob", pledge(chain), pay("alice", 400, source="bob"))
+    chain.expect_ok("alice", charge(holder, "alice"))
+    receipt, message, _ = simulate(chain.state, signed, chain.next_time_ms)
+    assert receipt.code == "consent_missing"
+    assert condition in message
+
+
+def test_a_title_that_could_not_be_delivered_cannot_be_locked(chain: Chain) -> None:
+    chain.expect_ok("alice", charge("alice", "alice"))
+    chain.expect_failure("consent_missing", "alice", pledge(chain))
+
+
+def test_an_offer_cannot_be_accepted_after_the_buyer_has_lent_on_the_title(chain: Chain) -> None:
+    sale = offer(chain)
     chain.expect_ok("alice", charge("bob", "alice"))
+    chain.expect_failure("consent_missing", "alice", affirm(sale))
+
+
+def test_a_lender_takes_a_title_by_discharging_it_with_the_transfer(chain: Chain) -> None:
+    chain.expect_ok("alice", charge("bob", "alice"))
+    chain.expect_ok("bob+alice", discharge(), pay("bob", 2, LOT, source="alice"))
+
+
+@pytest.mark.parametrize(
+    ("holder", "shares", "code"),
+    [("dave", 2, "consent_missing"), ("carol", 1, "consent_missing"), ("bob", 2, "ok")],
+)
+def test_delivery_checks_the_charges_of_a_title_that_was_locked_in_the_genesis(
+    holder: str, shares: int, code: str
+) -> None:
+    """Only the receiver's charge allows the delivery, and it remains."""
+    genesis = make_economy()
+    proposal = pledge(Chain(genesis), shares)
+    old_charge = Encumbrance(address(holder), DOCUMENT, is_charge=True, owner=None, until_ms=None)
+    records = {**genesis.records, **locked_title_records(proposal, old_charge)}
+    genesis = replace(genesis, records=records)
+    validate_genesis(genesis)
+    chain = Chain(genesis)
+    assert chain.send("carol", affirm(settlement_id(address("alice"), proposal))).code == code
+    assert encumbrance_count(chain) == 1
+
+
+def test_delivery_keeps_a_witnesss_caveat(chain: Chain) -> None:
     chain.expect_ok("land", caveat("carol", chain.until()))
     sale = offer(chain)
     chain.expect_ok("alice", affirm(sale))
     chain.expect_ok("carol", affirm(sale))
-    assert encumbrance_count(chain) == 2
+    assert encumbrance_count(chain) == 1
 
 
 def test_a_charged_title_is_sold_only_whole(chain: Chain) -> None:
     sale = offer(chain, shares=1)
-    chain.expect_ok("alice", charge("carol", "alice"), affirm(sale))
-    chain.expect_failure("consent_missing", "carol", affirm(sale))
+    chain.expect_ok("alice", charge("carol", "alice"))
+    chain.expect_failure("consent_missing", "alice", affirm(sale))
 
 
 def test_a_charged_title_can_be_sold_to_several_buyers_at_once(chain: Chain) -> None:
