@@ -7,7 +7,7 @@ asset cannot be delivered.
 
 Orders come from *agencies*, which are organisations with the enforcement power. A single agency can
 freeze an account for at most three days, and only if the account has not been frozen in the last 30
-days.
+days. Two agencies can extend or lift a freeze, but no order shortens it.
 
 A *recovery* replaces the keys of an account after a loss, a theft or a death. It hands over
 everything that the account owns, so it needs three organisations: two agencies and the *sponsor*,
@@ -47,6 +47,7 @@ from ledger.values import (
     OrganisationField,
     TextField,
     TimeField,
+    TimeMs,
     format_address,
     time_text,
 )
@@ -112,7 +113,7 @@ class FreezeAccount(Operation, frozen=True, tag=23):
     until_ms: TimeField
     """The last block time at which the account is frozen. It may be up to 3 days ahead, or 366 days
     with a second agency. Stay ten minutes below the maximum. With a second agency, 0 lifts the
-    freeze."""
+    freeze. Any other time must not be before the end of a freeze that is in force."""
 
     def weight(self) -> int:
         return EVENT_WEIGHT + 3 * AUTHORITY_WEIGHT + UPDATE_WEIGHT
@@ -144,6 +145,7 @@ class FreezeAccount(Operation, frozen=True, tag=23):
         else:
             agencies = require_two_agencies(context, actor, self.second)
             validate_until(context, self.until_ms, JOINT_FREEZE_MS_MAX)
+            _validate_not_shortened(account, self.until_ms)
             updated = replace(account, frozen_until_ms=self.until_ms, is_freeze_joint=True)
         context.put(Account.key(self.account), updated)
         return FreezeOrdered(
@@ -220,6 +222,16 @@ class RecoverAccount(Operation, frozen=True, tag=24):
             context, self.account, self.keys, self.transfer_threshold, self.admin_threshold
         )
         return recovered, keys_changed
+
+
+def _validate_not_shortened(account: Account, until_ms: TimeMs) -> None:
+    """Reject an earlier end, because the order may predate the freeze or belong to another case."""
+    if until_ms < account.frozen_until_ms:
+        raise UntilOutOfRange(
+            f"the account is frozen until {time_text(account.frozen_until_ms)}, and this order "
+            f"would end that earlier, at {time_text(until_ms)}; to shorten the freeze on purpose, "
+            "lift it and order a new one in the same transaction"
+        )
 
 
 def _validate_no_recent_freeze(context: ExecutionContext, account: Account) -> None:

@@ -674,6 +674,7 @@ class Rulebook:
                 self.change("account", op.account, frozen_until=self.now - 1)
                 return
             self.require_end_within(366, op.until_ms)
+            require(op.until_ms >= account.frozen_until, "until_out_of_range")
         self.change("account", op.account, frozen_until=op.until_ms, is_joint=bool(op.second))
 
     def recover_account(self, op: Any) -> None:

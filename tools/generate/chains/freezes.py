@@ -57,7 +57,6 @@ def _durations(script: Script) -> None:
         ("a joint freeze that expired 1 ms ago", "until_out_of_range", "alice", "court", -1),
         ("366 days and 1 ms", "until_out_of_range", "alice", "court", 366 * DAY_MS + 1),
         ("two agencies extend a freeze to 366 days", "ok", "alice", "court", 366 * DAY_MS),
-        ("two agencies shorten a freeze", "ok", "alice", "court", 300 * DAY_MS),
         ("a freeze that expires now", "ok", "carol", None, 0),
     ):
         check(case, code, "police+court", freeze(name, script.now_ms + duration_ms, second))
@@ -79,6 +78,20 @@ def _durations(script: Script) -> None:
     check("alone, 30 days less 1 ms after a freeze ended", "second_agency_missing", "police", again)
     script.wait_until(until_ms + 30 * DAY_MS)
     check("alone, 30 days after a joint freeze ended", "ok", "police", again)
+
+
+def _shortening(script: Script) -> None:
+    check = script.check
+    until_ms = script.chain.until()
+    same = freeze("surveyor", until_ms, "court")
+    shorter = freeze("surveyor", until_ms - 1, "court")
+    lift = freeze("surveyor", 0, "court")
+    script.prepare("police", freeze("surveyor", until_ms))
+    check("two agencies shorten one agency's freeze", "until_out_of_range", "police+court", shorter)
+    check("two agencies keep the end of a freeze", "ok", "police+court", same)
+    check("two agencies shorten a joint freeze", "until_out_of_range", "police+court", shorter)
+    check("the agencies, before the shortening", "second_agency_missing", "police", shorter)
+    check("a freeze is lifted, and a shorter one ordered", "ok", "police+court", lift, shorter)
 
 
 def _lifting(script: Script) -> None:
@@ -151,4 +164,5 @@ def document() -> dict[str, Any]:
     _durations(script)
     _lifting(script)
     _recoveries(script)
+    _shortening(script)
     return script.document()

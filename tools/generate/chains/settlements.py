@@ -137,7 +137,7 @@ def _cancellations(script: Script) -> None:
     check("an agency cancels without a freeze", "not_party", "police", order)
     alone = make.freeze("bob", UNTIL_MS)
     check("an agency cancels under its own freeze", "not_party", "police", alone, order)
-    receiver = make.freeze("frank", UNTIL_MS, "court")
+    receiver = make.freeze("frank", script.chain.until(366), "court")
     check("only a receiver is jointly frozen", "not_party", "police+court", receiver, cancel(gift))
     script.prepare("police+court", make.freeze("bob", UNTIL_MS, "court"))
     lift = make.freeze("bob", 0, "court")

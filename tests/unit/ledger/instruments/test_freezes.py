@@ -226,6 +226,16 @@ def test_one_agency_cannot_shorten_or_lift_a_freeze(chain: Chain) -> None:
         chain.expect_failure("second_agency_missing", "police", freeze("alice", until_ms))
 
 
+def test_two_agencies_shorten_a_freeze_only_by_lifting_it(chain: Chain) -> None:
+    until_ms = chain.until(180)
+    shorter = freeze("alice", until_ms - 1, "court")
+    for _ in range(2):
+        chain.expect_ok("police+court", freeze("alice", until_ms, "court"))
+        chain.expect_failure("until_out_of_range", "police+court", shorter)
+    chain.expect_ok("police+court", LIFT, shorter)
+    chain.expect_ok("alice", pay("bob", 1), time_ms=until_ms)
+
+
 def test_one_agency_cannot_renew_a_freeze_that_two_agencies_have_lifted(chain: Chain) -> None:
     freeze_jointly(chain)
     chain.expect_ok("police+court", LIFT)
