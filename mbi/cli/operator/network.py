@@ -22,7 +22,7 @@ import click
 
 from ledger.crypto import SigningKey
 from ledger.genesis import chain_id
-from ledger.instruments.governance import Change, SetValidators, approve
+from ledger.instruments.governance import CHANGE_MS_MAX, Change, SetValidators, approve
 from ledger.json_codec import to_json
 from ledger.records import AssetClass
 from ledger.values import DAY_MS, WEIGHT_MAX, Digest, PublicKey, TimeMs, time_text
@@ -225,6 +225,7 @@ def approve_change(session: Session, file: Path, home: Path, allow_unsafe: bool,
     warn_if_stale(session)
     client = session.client()
     preview = _preview(client, file, content)
+    _require_near_expiry(session, file, content)
     dangers = _own_key_dangers(content.change, home, keys)
     dangers += _dangers(preview, client, content.change)
     names_by_key = _names_by_key(client, content)
@@ -337,6 +338,16 @@ def _preview(client: Client, file: Path, content: ChangeFile) -> Preview:
     if isinstance(content.change, SetValidators):
         _validate_organisations(client, content.change)
     return preview
+
+
+def _require_near_expiry(session: Session, file: Path, content: ChangeFile) -> None:
+    """Refuse a distant expiry. The ledger counts the week from the execution, which can wait."""
+    if content.until_ms > session.view.now_ms() + CHANGE_MS_MAX:
+        raise UsageError(
+            f"{file} expires at {time_text(content.until_ms)}, more than seven days ahead, so your "
+            "approval could be used long after you gave it; check this machine's clock, or ask "
+            "for a new file from `mbi network propose`"
+        )
 
 
 def _validate_organisations(client: Client, change: SetValidators) -> None:
