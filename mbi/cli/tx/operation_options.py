@@ -271,6 +271,8 @@ class _ValueParser(NamedTuple):
             return self._parse_amount(text, annotation, option)
         if value_type is TimeMs:
             return self._parse_future_time(text, option)
+        if option == "--settlement" and _HEX_32_BYTES.fullmatch(text):
+            return _parse_json(text.lower(), annotation, option)  # An id is not the hash of a file.
         expanded = _expand_shorthand(self.session, text, value_type)
         return _parse_json(expanded, annotation, option)
 
@@ -355,7 +357,7 @@ def _split_fields(text: str, names: tuple[str, ...]) -> list[str]:
 def _expand_shorthand(session: Session, text: str, value_type: Any) -> str:
     """Replace a key name or a file path by the value that it stands for.
 
-    Text that is already an address or a hex value is kept, even if a file has the same name.
+    Text that is already an address or a hex value is never replaced by a file with the same name.
     """
     if value_type is Address:
         return session.resolve_address(text)
@@ -396,13 +398,26 @@ def _reject_private_keys(session: Session, text: str) -> None:
 
 
 def resolve_hash(text: str) -> str:
-    """Return the text if it is a hash in hex, or else the SHA-256 hash of the named file."""
-    if _HEX_32_BYTES.fullmatch(text):
-        return text.lower()
+    """Return the text if it is a hash in hex, or else the SHA-256 hash of the named file.
+
+    Raises:
+        UsageError: The text is neither, or it is a hash and names a file with another hash. Either
+            reading could then be a fraud: a forgery can be named after the original's hash, and a
+            file can be planted to replace a hash.
+    """
+    is_hash = _HEX_32_BYTES.fullmatch(text) is not None
     if not Path(text).is_file():
+        if is_hash:
+            return text.lower()
         raise UsageError(f"{quote_input(text)} is neither a file nor a hash of 64 hex digits")
     with Path(text).open("rb") as file:
-        return file_digest(file, "sha256").hexdigest()
+        file_hash = file_digest(file, "sha256").hexdigest()
+    if is_hash and file_hash != text.lower():
+        raise UsageError(
+            f"{text} is a hash, and also the name of a file that has another hash; for the file, "
+            f"write ./{text}, and for the hash, run the command in another folder"
+        )
+    return file_hash
 
 
 def _resolve_secret(text: str) -> str:
