@@ -88,7 +88,8 @@ class Issuer:
 
         Keep the returned bytes, because `revoke` needs them unchanged. If the network restarts from
         an export that drops old anchors, first get a new admin. Otherwise this would reuse the
-        numbers of old credentials, and a revoked one would become valid again.
+        numbers of old credentials, and a revoked one would become valid again. A new admin is not
+        enough: the old credentials then count as revoked, so they must be issued again.
         """
         number = len(self._issued_hashes(self.admin.address))
         if number >= STATUS_LIST_BITS:
@@ -122,13 +123,14 @@ class Issuer:
     def publish(self, site: Path) -> None:
         """Write the DID document and the current status lists to the web site's folder.
 
-        Run only one call at a time, or an older list could overwrite a newer one.
+        Run only one call at a time, or an older list could overwrite a newer one. A former admin
+        that keeps anchoring stops this call from returning, and so delays every later list.
         """
         if not self.client.get("/v1/status")["ready"]:
             raise RuntimeError("the node is not ready and may miss a revocation; try again later")
         (site / ".well-known").mkdir(parents=True, exist_ok=True)
         (site / ".well-known/did.json").write_text(json.dumps(self._did_document(), indent=2))
-        # The current admin comes first, so that a former one cannot delay its list.
+        # The current admin comes first, so that its list is written even if this call never ends.
         for admin in reversed(self._hashes):
             (site / f"status-{admin}.json").write_bytes(self._status_list(admin))
 
@@ -177,9 +179,7 @@ class Issuer:
         """Return the hashes of an admin's credentials by number. Only new anchors are fetched.
 
         The first call fetches all anchors one after another, so keep the Issuer between calls.
-
-        If an export has dropped anchors, issue with a new admin. Otherwise the numbers are used
-        again, and a new credential clears the bit of a revoked one.
+        It finds none if an export has dropped the first anchor; `issue` says what to do then.
         """
         hashes = self._hashes[admin].copy()  # Threads must not append to the same list.
         while True:

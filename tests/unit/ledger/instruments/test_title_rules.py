@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from ledger.context import ExecutionContext
 from ledger.errors import InvalidName, InvalidOperation
+from ledger.execution import simulate
 from ledger.instruments.accounts import SetStatus
 from ledger.instruments.assets import Burn
 from ledger.instruments.organisations import RevokeLicence
@@ -107,7 +108,11 @@ def test_the_owner_that_a_caveat_names_must_be_registered(chain: Chain) -> None:
 
 def test_two_encumbrances_cannot_have_the_same_document(chain: Chain) -> None:
     chain.expect_ok("alice+bob", charge("bank", "alice", "bob", document=OTHER_DOCUMENT))
-    chain.expect_failure("encumbrance_exists", "land", caveat("carol", chain.until()))
+    claim = caveat("carol", chain.until())
+    chain.expect_failure("encumbrance_exists", "land", claim)
+    _, message, _ = simulate(chain.state, chain.transaction("land", claim), chain.next_time_ms)
+    assert "use another document" in message
+    chain.expect_ok("land", replace(claim, document=DOCUMENT))
 
 
 # --- Caveats ---
