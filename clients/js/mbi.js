@@ -235,6 +235,8 @@ function encodeBody(schema, chainId, signer, transaction) {
 /** The errors with which a node rejects a request of any kind without processing it. */
 const RATE_LIMIT_CODES = ["rate_limited", "too_many_connections"];
 const RATE_LIMIT_RETRIES = 3;
+/** The errors with which a node says that it has no route for a request. */
+const ROUTE_CODES = ["unknown_path", "method_not_allowed"];
 /** By default, a node lets one client have 64 requests in progress. */
 const IN_FLIGHT_MAX = 32;
 const RETRY_AFTER_S_MAX = 10;
@@ -347,8 +349,9 @@ function isNodesResult(path, result) {
 function mayHideAcceptance(error) {
   if (error.wasRedirected) return true;
   if (error.code === "unexpected_response") return !NOT_FORWARDED_STATUSES.includes(error.status);
-  // Every node knows the path of a submission, so this one was asked for a proxy's outage page.
-  return error.code === "unknown_path";
+  // A node sends no 502 or 504, and accepts a POST at the path of a submission. If it refuses the
+  // path or the method, it was asked for a proxy's outage page.
+  return [502, 504].includes(error.status) || ROUTE_CODES.includes(error.code);
 }
 
 /** Runs a limited number of tasks at once. The other tasks wait in their order of arrival. */
@@ -419,13 +422,17 @@ export class Client {
    */
   async request(path, body, ...surplus) {
     rejectSurplus(surplus, "request(path, body); only send and sign take an idempotency key");
+    return this.#request(path, body, RATE_LIMIT_RETRIES);
+  }
+
+  async #request(path, body, retriesMax) {
     const options = {};
     if (body !== undefined) {
       options.method = "POST";
       options.headers = { ...this.#headers, "Content-Type": "application/json" };
       options.body = JSON.stringify(body);
     }
-    const { response, bytes } = await this.#fetch(path, options);
+    const { response, bytes } = await this.#fetch(path, options, retriesMax);
     const result = parseJson(bytes);
     const isForeign = result === null || (body !== undefined && !isNodesResult(path, result));
     if (isForeign) {
@@ -437,11 +444,11 @@ export class Client {
 
   /** Download a binary file, such as a proof. It throws the errors of {@link Client#request}. */
   async download(path) {
-    const { bytes } = await this.#fetch(path, {});
+    const { bytes } = await this.#fetch(path, {}, RATE_LIMIT_RETRIES);
     return bytes;
   }
 
-  async #fetch(path, options) {
+  async #fetch(path, options, retriesMax) {
     // Without the slash, the path would extend the host name, and the credentials would go there.
     expect(typeof path === "string" && path.startsWith("/"), "path", "a path such as /v1/…", path);
     const fetchOnce = () => this.#fetchOnce(path, options);
@@ -459,7 +466,7 @@ export class Client {
         if (status === 429) fields.retryAfterMs = retryAfterMs;
         throw this.#unexpectedResponse(path, fields);
       }
-      if (!RATE_LIMIT_CODES.includes(problem.code) || retries === RATE_LIMIT_RETRIES) {
+      if (!RATE_LIMIT_CODES.includes(problem.code) || retries === retriesMax) {
         const fields = { ...problem, status, retryAfterMs, wasRedirected };
         if (problem.original_id) fields.originalId = problem.original_id;
         const mayBeWrongUrl = [404, 405].includes(status) && problem.code !== "not_found";
@@ -758,7 +765,8 @@ export class Client {
         const allowedMs = Math.max(timeLeftMs(deadlineMs), LONG_POLL_MS_MIN);
         const waitMs = Math.min(allowedMs, LONG_POLL_MS_MAX);
         const path = `/v1/transactions?wait=finalized&timeout=${waitMs / 1000}`;
-        outcome = await this.request(path, { tx: signed.tx });
+        // Only this loop repeats a submission that is rate limited, because it knows the deadline.
+        outcome = await this.#request(path, { tx: signed.tx }, 0);
         mayBeAccepted = true;
       } catch (error) {
         outcome = { status: "rejected", code: error.code, detail: error.message };

@@ -7,7 +7,19 @@ headers of a node's response. Only the document itself therefore shows who has a
 from __future__ import annotations
 
 import re
+from http import HTTPStatus
 from typing import Any, Final
+
+SERVER_ERROR_CODES: Final = (
+    "halted",
+    "height_not_reached",
+    "internal_error",
+    "mempool_full",
+    "not_ready",
+    "snapshot_unavailable",
+)
+"""The codes that a node sends with a 5xx status. A gateway may report its own outage in the same
+standard form as a node (RFC 9457)."""
 
 _TRANSACTION_ID: Final = re.compile(r"[0-9a-f]{64}")
 _TRANSACTION_PATH: Final = re.compile(r"/v1/transactions/[0-9a-f]{64}")
@@ -27,10 +39,14 @@ def is_nodes_error(method: str, path: str, status: int, document: Any) -> bool:
     """Return whether a document is the error with which a node has answered this very request.
 
     A proxy that looks for its outage page on another node passes on that node's error. It either
-    keeps the status of the outage, or reports that the node does not know the page's path.
+    keeps the status of the outage, or reports that the node has no route for the page.
     """
+    is_submission = method == "POST" and path in _SUBMISSION_PATHS
+    is_server_error = status >= HTTPStatus.INTERNAL_SERVER_ERROR
     match document:
-        case {"code": "unknown_path"} if method == "POST" and path in _SUBMISSION_PATHS:
+        case {"code": "unknown_path" | "method_not_allowed"} if is_submission:
+            return False
+        case {"code": code} if is_server_error and code not in SERVER_ERROR_CODES:
             return False
         case {"code": str(code), "type": type_}:
             return bool(type_ == f"/problems/{code}" and document.get("status", status) == status)

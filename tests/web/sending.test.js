@@ -407,8 +407,10 @@ test("a proxy's page in place of the node's response is an unknown outcome", asy
     [200, '{"id": "request-7", "status": "failed"}'],
     [200, '{"code": "expired"}'],
     [400, '{"code": "expired"}'],
+    [502, nodesError("bad_gateway", 502)],
     // The proxy has asked another node for its page.
     [404, nodesError("unknown_path", 404)],
+    [405, nodesError("method_not_allowed", 405)],
     [403, nodesError("invalid_parameter", 400)],
   ];
   for (const [status, body] of pages) {
@@ -490,6 +492,19 @@ test("a submission waits only for the time that is left, but is made even if non
     await assert.rejects(pay(new Client(proxy.url), "1"), { code: "account_suspended" });
     assert.deepEqual(timeouts, [expected]);
   }
+});
+
+test("a rate limit does not keep a call beyond its deadline", async (context) => {
+  const proxy = await startProxy(context, client.url);
+  let submissions = 0;
+  proxy.intercept = (request, response, pass) => {
+    if (request.method !== "POST") return pass();
+    submissions += 1;
+    passDeadline(context);
+    return respondWithProblem(response, 429, "rate_limited");
+  };
+  await assert.rejects(pay(new Client(proxy.url), "1"), { code: "rate_limited" });
+  assert.equal(submissions, 1);
 });
 
 // --- Connections ---------------------------------------------------------------------------------

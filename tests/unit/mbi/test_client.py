@@ -9,6 +9,8 @@ from contextlib import closing
 import pytest
 
 from mbi.errors import ExitCode, MbiError
+from mbi.sdk.responses import SERVER_ERROR_CODES
+from node.http.problems import problem_kinds
 from tests.unit.mbi.commands import mbi, mbi_json
 from tests.unit.mbi.fake_node import (
     ID,
@@ -82,9 +84,12 @@ def test_failed_request_has_the_matching_exit_code(
         *(json_response(200, document) for document in GATEWAY_RESULTS),
         json_response(400, {"code": "expired"}, "application/problem+json"),
         json_response(503, {"code": "maintenance"}, "application/problem+json"),
+        json_response(502, {"type": "/problems/outage", "code": "outage", "status": 502}),
+        json_response(503, {"type": "/problems/outage", "code": "outage", "status": 503}),
         # The proxy has asked another node for its outage page.
+        problem(405, "method_not_allowed"),
         json_response(404, UNKNOWN_PATH, "application/problem+json"),
-        json_response(502, INVALID_PARAMETER | {"status": 400}, "application/problem+json"),
+        json_response(403, INVALID_PARAMETER | {"status": 400}, "application/problem+json"),
     ],
 )
 def test_proxys_answer_to_a_submission_is_an_unknown_outcome(
@@ -95,6 +100,11 @@ def test_proxys_answer_to_a_submission_is_an_unknown_outcome(
     assert f"HTTP {response.split()[1].decode()}" in error
     assert "proxy" in error
     assert RETRY_IS_SAFE in error
+
+
+def test_client_knows_every_server_error_of_a_node() -> None:
+    codes = [kind.code for kind in problem_kinds().values() if kind.status >= 500]
+    assert codes == list(SERVER_ERROR_CODES)
 
 
 @pytest.mark.usefixtures("keys")
