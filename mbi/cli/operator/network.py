@@ -342,6 +342,9 @@ def _preview(client: Client, file: Path, content: ChangeFile) -> Preview:
 
 def _require_near_expiry(session: Session, file: Path, content: ChangeFile) -> None:
     """Refuse a distant expiry. The ledger counts the week from the execution, which can wait."""
+    # The view believes a development network's clock, so it must be a view of this very chain.
+    owner = f"the node at {session.client().url}"
+    require_chain(file, content, session.view.chain_id.hex(), owner=owner)
     if content.until_ms > session.view.now_ms() + CHANGE_MS_MAX:
         raise UsageError(
             f"{file} expires at {time_text(content.until_ms)}, more than seven days ahead, so your "
