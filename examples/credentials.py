@@ -88,8 +88,8 @@ class Issuer:
 
         Keep the returned bytes, because `revoke` needs them unchanged. If the network restarts from
         an export that drops old anchors, first get a new admin. Otherwise this would reuse the
-        numbers of old credentials, and a revoked one would become valid again. A new admin is not
-        enough: the old credentials then count as revoked, so they must be issued again.
+        numbers of old credentials, and a revoked one would become valid again. That alone is not
+        enough: the old credentials count as revoked, so they must be issued again.
         """
         number = len(self._issued_hashes(self.admin.address))
         if number >= STATUS_LIST_BITS:
