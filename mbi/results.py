@@ -91,8 +91,8 @@ class Deposit:
     settlement_id: str | None
     """The id of the settlement or hold that delivered the amount. None for a transfer or a mint."""
     memo: str | None
-    """The memo of the transaction, which may be empty. For a settlement or hold, this is the memo
-    of the transaction that created it, and is None if the node does not have that block."""
+    """The memo of the transaction, which may be empty. None for every delivery of a settlement or
+    hold, because its proposer chooses the memo, and the other parties are not shown it."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -14,7 +14,6 @@ import pytest
 
 import node.http.server  # noqa: F401 - registers the routes
 from mbi.cli import cli
-from mbi.results import OPENING_EVENTS
 from mbi.sdk.streams import GIVER_FIELDS
 from node.home.config import NodeConfig
 from node.http.routing import ROUTES
@@ -153,7 +152,6 @@ def test_api_guide_receives_payments_by_the_rule_of_the_sdk() -> None:
     section = guide.partition("## Receiving payments\n")[2].partition("\n## ")[0]
     rows = re.findall(r"^\| `(\w+)` \| (?:`(\w+)` )?\|", section, re.MULTILINE)
     assert {event: payer or None for event, payer in rows} == GIVER_FIELDS
-    assert all(f"`{event}`" in section for event in OPENING_EVENTS)
 
 
 def _shell_blocks() -> Iterator[tuple[str, str]]:

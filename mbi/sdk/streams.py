@@ -18,7 +18,7 @@ from typing import Final
 import msgspec
 
 from mbi.errors import ApiProblem, Unreachable, UsageError
-from mbi.results import OPENING_EVENTS, Deposit, Event
+from mbi.results import Deposit, Event
 from mbi.sdk import queries
 from mbi.sdk.pool import Call, NodePool
 from mbi.sdk.requests import validate_address
@@ -73,7 +73,7 @@ def deposits(pool: NodePool, address: str, after: str | None) -> Steps[None]:
             assert event.transaction_id is not None
             settlement_id = event.data.get("settlement")
             if settlement_id is not None:
-                memo = yield from _settlement_memo(pool, settlement_id)
+                memo = None
             elif "memo" in event.data:
                 memo = event.data["memo"] or ""
             else:
@@ -92,19 +92,6 @@ def deposits(pool: NodePool, address: str, after: str | None) -> Steps[None]:
                 memo=memo,
             )
             yield Emit(deposit)
-
-
-def _settlement_memo(pool: NodePool, settlement_id: str) -> Steps[str | None]:
-    """Return the memo with which a settlement was created, or None if its block is not available.
-
-    The memo of the delivery would be useless, because any account may open a hash lock.
-    """
-    page = yield from pool.get(f"/v1/history/settlement/{settlement_id}", order="asc", limit=1)
-    for transaction in page["items"]:
-        for event in transaction["events"]:
-            if event["type"] in OPENING_EVENTS and event["settlement"] == settlement_id:
-                return transaction["memo"] or ""
-    return None
 
 
 def latest_cursor(pool: NodePool) -> Steps[str]:
