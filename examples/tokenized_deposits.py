@@ -6,6 +6,10 @@ A deposit is a claim on one bank, so it cannot move to a customer of another ban
 transaction burns the payer's deposit, moves reserves between the two banks, and mints a deposit for
 the payee. All of it happens or none of it does, so the banks never owe each other anything.
 
+A bank must match no memos on the account that signs these payments. The payer chooses the memo, so
+the deposit or the reserves that reach this account would also count as, say, a loan's repayment.
+See "Receiving payments" in docs/api.md.
+
 Each run creates its own central bank, two banks and two customers.
 """
 

@@ -124,7 +124,7 @@ class Client:
         same transaction was also submitted elsewhere, it can still take effect.
 
         The receipt is always that of this very transaction, which may have become final long ago.
-        A payee must therefore book each receipt's ``id`` only once.
+        Anyone can copy a transaction from the chain, so a payee believes only :meth:`deposits`.
 
         Raises:
             DuplicateTransaction: Another transaction with the same idempotency key has carried out
@@ -249,7 +249,8 @@ class Client:
 
         A deposit comes from a transfer, a mint or a settlement (an atomic exchange). A payment from
         the account itself is left out, for example when a cancelled settlement returns its funds.
-        A mint has no payer, so an issuer's mint to itself is a deposit.
+        A mint has no payer, so an issuer's mint to itself is a deposit. To match deposits to orders
+        or to refund them, follow "Receiving payments" in ``docs/api.md``.
 
         Args:
             address: The receiving account.

@@ -108,7 +108,8 @@ class StatementLine(ResponseModel):
     memo: str | None
     """The memo of the transaction. A `delivery` or a `release` instead has the memo of the
     transaction that created the settlement or court order, or null if the node lacks that block.
-    Anyone can write any memo, so show it as a quotation and never in place of `description`."""
+    Anyone can write any memo, so show it as a quotation and never in place of `description`.
+    Never match a `delivery` to a bill by its memo, which only the proposer chose."""
     settlement: Digest | None
     """The id of the settlement or court order, in a `lock`, a `delivery` or a `release`."""
     is_order: bool
