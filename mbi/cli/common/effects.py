@@ -261,7 +261,7 @@ def describe_transaction(session: Session, decoded: DecodedTransaction) -> Previ
     preview.add("General", general)
     preview.add("Signers", signature_states(decoded))
     _add_changes(preview, session, decoded)
-    preview.warnings += _time_warnings(decoded, now_ms)
+    preview.warnings += _time_warnings(session, decoded, now_ms)
     return preview
 
 
@@ -368,13 +368,15 @@ def _differences(before: Mapping[str, str], after: Mapping[str, str]) -> dict[st
     return {path: change_text(old, new) for path, (old, new) in pairs.items() if old != new}
 
 
-def _time_warnings(decoded: DecodedTransaction, now_ms: int) -> Iterator[str]:
+def _time_warnings(session: Session, decoded: DecodedTransaction, now_ms: int) -> Iterator[str]:
     """Warn of an expired transaction, and of times in operations that are past or too distant."""
     transaction = decoded.transaction
     if transaction.until_ms < now_ms:
+        lookup = session.command_line("tx", "wait", decoded.id.hex())
         yield (
-            f"the transaction expired at {relative_time_text(transaction.until_ms, now_ms)}, so it "
-            "can no longer be submitted; to allow more time, sign the draft with --at TIME"
+            f"the transaction expired at {relative_time_text(transaction.until_ms, now_ms)}, but "
+            "may have been executed before then, so a replacement could pay twice; find out with: "
+            f"{lookup}"
         )
     for number, operation in enumerate(transaction.operations, start=1):
         for name, annotation in field_types(type(operation)).items():

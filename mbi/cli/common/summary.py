@@ -42,8 +42,11 @@ def summarize(view: NodeView, operation: Operation, actor: Address) -> dict[str,
             return {"burns": view.amount_text(amount, asset)}
         case RegisterTitle():
             return dict(_first_shares(view, operation))
-        case ChargeTitle(title=title, holder=holder):
-            return {"charges": f"all shares of {title} in favour of {format_address(holder)}"}
+        case ChargeTitle(title=title, owners=owners, holder=holder):
+            # The owners need not include the acting account, under which the summary appears.
+            names = " and ".join(map(format_address, dict.fromkeys(owners)))
+            charge_text = f"all shares of {title} in favour of {format_address(holder)}"
+            return {"charges": f"{charge_text}, on behalf of the listed owners: {names}"}
     return _summarize_settlement(view, operation, actor)
 
 
@@ -150,7 +153,10 @@ def later_effects(view: NodeView, operation: Operation, actor: Address) -> dict[
 def _delivery_text(terms: ProposeSettlement) -> str:
     condition = "the secret is revealed" if terms.lock else "all givers and witnesses have affirmed"
     until = time_text(terms.until_ms)
-    return f"all legs are delivered as soon as {condition}, at the latest on {until}"
+    return (
+        f"the legs are delivered only if {condition} by {until}; a cancellation, a freeze, an "
+        "asset's issuer or a caveat can still prevent the delivery"
+    )
 
 
 def _gives(account: Address, terms: ProposeSettlement) -> bool:
@@ -162,7 +168,7 @@ def _affirmation_effects(actor: Address, terms: ProposeSettlement) -> Iterator[t
     yield "delivery", _delivery_text(terms)
     if _gives(actor, terms):
         lock_text = (
-            "what the acting account gives is locked until then; once all givers have affirmed, it "
-            "cannot cancel alone before the expiry"
+            "what the acting account gives stays locked until delivery or cancellation, even after "
+            "the expiry; once all givers have affirmed, it cannot cancel alone before the expiry"
         )
         yield "locked", lock_text

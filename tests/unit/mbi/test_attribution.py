@@ -26,7 +26,7 @@ from ledger.records import Asset, AssetClass
 from ledger.values import Amount, Digest, Height, format_address
 from mbi import check_proof
 from mbi.cli.common.base import Session
-from mbi.cli.common.summary import summarize
+from mbi.cli.common.summary import later_effects, summarize
 from mbi.errors import OutcomeUnknown
 from node.home.config import HttpConfig, NodeConfig
 from node.http.server import serve
@@ -41,6 +41,7 @@ from tests.support.operations import (
     affirm,
     attest,
     cancel,
+    charge,
     grant,
     hold,
     leg,
@@ -350,3 +351,19 @@ def test_the_summary_tells_a_witness_that_it_gives_up_its_charges(chain: Chain) 
     view.expect_terms([affirm(settlement_id(address("alice"), sale))], address("bob"))
     summary = summarize(view, affirm(settlement_id(address("alice"), sale)), address("bob"))
     assert summary["charges"].startswith("delivery removes every charge")
+
+
+@pytest.mark.usefixtures("chain")
+def test_the_summary_of_a_charge_names_the_owners_although_another_account_acts() -> None:
+    summary = summarize(Session().view, charge("bank", "alice", "bob"), address("bank"))
+    assert summary["charges"].endswith(f"{format_address(address('alice'))} and {BOB}")
+
+
+@pytest.mark.parametrize("lock", [None, DOCUMENT])
+def test_the_preview_promises_neither_a_delivery_nor_a_release_at_the_expiry(
+    chain: Chain, lock: Digest | None
+) -> None:
+    terms = replace(propose_settlement(chain.until(), leg("alice", "bob", MYR, 1)), lock=lock)
+    effects = later_effects(Session().view, terms, address("alice"))
+    assert re.search("only if .*cancellation.*freeze.*issuer.*caveat", effects["delivery"])
+    assert "until delivery or cancellation, even after the expiry" in effects["locked"]
