@@ -176,7 +176,8 @@ test("ages, expiries, payments and proofs follow a moved clock", async (context)
   await waitForText(page, /still to agree/);
 
   await client.request("/dev/clock", { now_ms: Date.now() + 30.5 * 86_400_000 });
-  await waitForText(page, /Expired: anyone can now cancel it/);
+  const expired = await waitForText(page, /Expired: anyone can now cancel it/);
+  assert.doesNotMatch(expired, /transfers are made|Planned transfers/i);
   await page.getByText("The clock of this development network shows").waitFor();
   await page.getByRole("link", { name: "Overview" }).click();
   await waitForText(page, /proposed a settlement.*30 d/s);

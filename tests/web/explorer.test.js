@@ -244,12 +244,43 @@ test("a title in an open settlement is not shown as free, and the settlement lis
   await page.close();
 });
 
+test("an open hash lock waits for its secret, and promises no transfer", async () => {
+  const [alice, bob] = accounts;
+  const {
+    events: [{ settlement }],
+  } = await send(alice, {
+    type: "propose_settlement",
+    salt: 3,
+    legs: [{ giver: alice.address, receiver: bob.address, asset: alice.asset, amount: "1" }],
+    witnesses: [],
+    lock: "ab".repeat(32),
+    until_ms: Date.now() + 600_000,
+  });
+  const page = await openPage(`${nodeUrl}/settlement/${settlement}`);
+  const text = await waitForText(page, /Waiting for the secret/);
+  assert.match(text, /only if the secret is revealed/);
+  assert.doesNotMatch(text, /still to agree/);
+  await send(bob, { type: "cancel_settlement", settlement });
+  await page.close();
+});
+
 /** Run `mbi tx op` with these arguments, and wait until the transaction is final. */
 function sendOperation(commandLine) {
   const options = ["--wait", "--key-dir", keyDirectory, "--node", nodeUrl];
   execFileSync(process.env.MBI, ["tx", "op", ...commandLine.split(" "), ...options], {
     stdio: "pipe",
   });
+}
+
+/** The other tests share this network's clock, so only the node's response says "expired". */
+async function assertExpiredOrderPromisesNoPayout(id) {
+  const json = await (await fetch(`${nodeUrl}/v1/settlements/${id}`)).json();
+  json.settlement.outcome = "expired";
+  const page = await openPage(nodeUrl);
+  await page.route(`**/v1/settlements/${id}*`, (route) => route.fulfill({ json }));
+  await page.goto(`${nodeUrl}/settlement/${id}`);
+  assert.doesNotMatch(await waitForText(page, /Expired: anyone/), /payout|Lifting needs/i);
+  await page.close();
 }
 
 test("a court order is labelled as an order, and is shown as paid out after the payout", async () => {
@@ -261,6 +292,7 @@ test("a court order is labelled as an order, and is shown as paid out after the 
   await page.getByRole("link", { name: "a court order", exact: true }).click();
   await waitForText(page, /Act-613.*Lifting needs\s*one agency/is);
   const id = page.url().split("/").at(-1);
+  await assertExpiredOrderPromisesNoPayout(id);
   sendOperation(`affirm_settlement --from gov-2-admin --settlement ${id} --yes`);
   const { heading, text, links } = await readLatestTransaction();
   assert.equal(

@@ -1,5 +1,5 @@
-// The page of a settlement: a set of transfers (legs) that all happen together once every party has
-// agreed. The ledger stores a court order as a settlement too, so this page also shows orders.
+// The page of a settlement: a set of transfers (legs) that happen together or not at all. The ledger
+// stores a court order as a settlement too, so this page also shows orders.
 import { html } from "../vendor/preact-htm.js";
 import { requestAll, useResource } from "../api.js";
 import { nowMs } from "../clock.js";
@@ -20,7 +20,12 @@ import { endingLabel } from "../format.js";
 import { TransactionList, dateColumn } from "../lists.js";
 import { useRefreshKey } from "../live.js";
 
-const TRANSFER_TITLES = { delivered: "Completed transfers", cancelled: "Cancelled transfers" };
+const TRANSFER_TITLES = {
+  open: "Planned transfers",
+  expired: "Expired transfers",
+  delivered: "Completed transfers",
+  cancelled: "Cancelled transfers",
+};
 
 export default function SettlementPage({ id }) {
   const refreshKey = useRefreshKey();
@@ -33,8 +38,9 @@ export default function SettlementPage({ id }) {
 
   const { settlement, parties, organisations, decimals } = data;
   const isOpen = ["open", "expired"].includes(settlement.outcome);
+  const isExpired = settlement.outcome === "expired" || (isOpen && settlement.until_ms < nowMs());
   const describe = settlement.is_order ? describeOrder : describeExchange;
-  const { tone, status, lead } = describe(settlement);
+  const { tone, status, lead } = isExpired ? EXPIRED : describe(settlement);
   // Null for an exchange, and for an order that has ended and whose block this node lacks.
   const order = settlement.is_order ? (settlement.hold ?? settlement.terms) : null;
   const named = (ids) => html`<${Organisations} ids=${ids} names=${organisations} showsIds />`;
@@ -44,16 +50,16 @@ export default function SettlementPage({ id }) {
     ["Id", html`<${Id} value=${id} label="settlement id" />`],
     orderedBy?.length > 0 && ["Ordered by", named(orderedBy)],
     endedBy?.length > 0 && [endingLabel(settlement.outcome, settlement.is_order), named(endedBy)],
-    hold?.is_joint && ["Payout needs", html`the confirmation of ${confirmer}`],
+    !isExpired && hold?.is_joint && ["Payout needs", html`the confirmation of ${confirmer}`],
     hold && !hold.is_joint && ["Named to confirm", html`${confirmer}, which has not signed`],
     order && ["Legal basis", html`<${Basis} text=${order.basis} />`],
-    hold && ["Lifting needs", hold.is_joint ? "both agencies" : "one agency"],
+    !isExpired && hold && ["Lifting needs", hold.is_joint ? "both agencies" : "one agency"],
     isOpen && ["Deadline", html`<${Expiry} ms=${settlement.until_ms} />`],
     settlement.lock && ["Hash lock", "delivery requires a secret"],
   ];
   const transfers = html`
     <${Section}
-      title=${TRANSFER_TITLES[settlement.outcome] ?? "Planned transfers"}
+      title=${TRANSFER_TITLES[isExpired ? "expired" : settlement.outcome]}
       note=${isOpen ? "dashed line: locked, dotted line: not yet agreed" : undefined}
     >
       <${Legs}
@@ -90,7 +96,10 @@ const givers = (settlement) => settlement.legs.map((leg) => leg.giver);
 /** Return every account that must agree to an exchange, whether or not it has agreed yet. */
 const approvers = (settlement) => [...new Set([...givers(settlement), ...settlement.witnesses])];
 
-const EXPIRED_STATUS = "Expired: anyone can now cancel it to return the assets";
+const EXPIRED = {
+  status: "Expired: anyone can now cancel it to return the assets",
+  lead: "The deadline has passed. Locked assets return to their owners only when somebody cancels it.",
+};
 
 /** Return the `status` text, its `tone`, and the paragraph below the heading (`lead`). */
 function describeExchange(settlement) {
@@ -103,11 +112,13 @@ function describeExchange(settlement) {
       lead: "All locked assets were returned to their owners.",
     };
   const progress = `${settlement.waiting.length} of ${approvers(settlement).length} still to agree`;
+  const condition = settlement.lock ? "the secret is revealed" : "every giver and witness agrees";
   return {
-    status: settlement.until_ms < nowMs() ? EXPIRED_STATUS : progress,
+    status: settlement.lock ? "Waiting for the secret" : progress,
     lead:
-      "All transfers are made together once every party has agreed. If the settlement is " +
-      "cancelled, the locked assets return to their owners.",
+      `The transfers are made only if ${condition} by the deadline. A cancellation, a freeze, an ` +
+      "asset's issuer or a caveat can still prevent them. If the settlement is cancelled, the " +
+      "locked assets return to their owners.",
   };
 }
 
@@ -124,7 +135,7 @@ function describeOrder(order) {
       lead: "The assets were returned to their owner.",
     };
   return {
-    status: order.until_ms < nowMs() ? EXPIRED_STATUS : "Assets on hold",
+    status: "Assets on hold",
     lead: "The assets are locked until a second agency approves the payout or the hold is lifted.",
   };
 }
