@@ -291,7 +291,9 @@ def validate_consent(context: ExecutionContext, title: Asset, owner: Address) ->
             # signature would count as consent, and the payment would be made for a charged title.
             raise ConsentMissing(
                 f"{title.id} is charged, so this must be the only operation in its transaction; "
-                "discharge the title first, or sell it in a settlement"
+                "to sell the title, keep the charge and make its holder a witness of a settlement; "
+                "otherwise, a discharge belongs only at the start of a transaction that repays the "
+                "holder by `transfer` or grants it a new charge"
             )
         validate_may_consent(context, title, encumbrance)
 

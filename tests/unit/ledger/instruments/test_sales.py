@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from ledger.crypto import sha256
 from ledger.execution import simulate
 from ledger.genesis import validate_genesis
 from ledger.instruments.settlements import ProposeSettlement, settlement_id
@@ -92,6 +93,21 @@ def test_a_lender_pays_nothing_for_the_pledge_of_a_title_that_was_charged_meanwh
     receipt, message, _ = simulate(chain.state, signed, chain.next_time_ms)
     assert receipt.code == "consent_missing"
     assert condition in message
+
+
+def test_a_discharge_is_advised_only_together_with_a_transfer_to_the_holder(chain: Chain) -> None:
+    def advice(*operations: Operation) -> str:
+        signed = chain.transaction("alice+bob", *operations)
+        _, message, _ = simulate(chain.state, signed, chain.next_time_ms)
+        return message
+
+    chain.expect_ok("alice", charge("bob", "alice"))
+    assert "repays the holder by `transfer`" in advice(pay("carol", 2, LOT), pay("bob", 1))
+    assert "use no settlement" in advice(pledge(chain))
+    for number in range(11):
+        chain.expect_ok("alice+bob", charge("bob", "alice", document=sha256(bytes([number]))))
+    one_too_many = charge("bob", "alice", document=OTHER_DOCUMENT)
+    assert advice(one_too_many).endswith("12 encumbrances; wait until it has fewer")
 
 
 def test_a_title_that_could_not_be_delivered_cannot_be_locked(chain: Chain) -> None:
