@@ -41,8 +41,8 @@ class Transaction:
     """An immutable transaction, for offline signing and for signing by several parties.
 
     One party calls :meth:`build`. Each signer reads the transaction with :meth:`from_json`, checks
-    its ``sender``, ``operations``, ``memo`` and ``idempotency_key``, and calls :meth:`sign`. Any
-    party can then pass the signed transaction to :meth:`mbi.Client.submit`.
+    its ``sender``, ``operations``, ``memo``, ``idempotency_key`` and ``until``, and calls
+    :meth:`sign`. Any party can then pass the signed transaction to :meth:`mbi.Client.submit`.
     """
 
     def __init__(self, wire: bytes, *, chain_id: str) -> None:
