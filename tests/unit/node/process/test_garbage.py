@@ -101,7 +101,13 @@ async def test_live_objects_cause_only_one_collection(monkeypatch: pytest.Monkey
 
 
 @needs_linux
-async def test_the_memory_of_a_collected_generator_does_not_raise_the_limit() -> None:
+@pytest.mark.parametrize("cleanup_s", [garbage.CLEANUP_S, 0])
+async def test_the_memory_of_a_collected_generator_does_not_raise_the_limit(
+    cleanup_s: float, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A wait of 0 ends after one iteration of the loop, as the real one can on a busy machine."""
+    monkeypatch.setattr(garbage, "CLEANUP_S", cleanup_s)
+
     async def generate(_content: bytes) -> AsyncIterator[None]:
         yield
 
