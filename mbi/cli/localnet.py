@@ -48,6 +48,7 @@ from mbi.localnet.builder import (
     keep_or_build_network,
     plan_additional_node,
     require_closed_databases,
+    require_removable_databases,
     reset_network,
 )
 from mbi.localnet.compose import (
@@ -357,6 +358,7 @@ def reset(session: Session, network: LocalNetwork, yes: bool) -> None:
     with _locked(network) as network:
         # Check before stopping any node, so that a refusal leaves the network running.
         require_homes(network.nodes)
+        require_removable_databases(network.nodes)
         require_closed_databases([node for node in network.nodes if not processes.process_of(node)])
         _stop_nodes(session, network.nodes)
         with session.output.busy("creating empty databases"):
