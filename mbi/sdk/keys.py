@@ -157,8 +157,13 @@ def expand_home(path: str | os.PathLike[str]) -> Path:
     """Replace a leading ``~`` by the home directory. Raise :class:`UsageError` if there is none."""
     if not isinstance(path, str | os.PathLike):
         raise UsageError(f"expected the path of a file, got {type(path).__name__}")
+    parsed = Path(plain_text(path))
+    if str(parsed).startswith("~") and not os.fspath(path).startswith("~"):
+        # `Path` has dropped the dot of ./~/demo. Only an absolute path stays literal if it is
+        # expanded again, or is pasted from a message.
+        return parsed.absolute()
     try:
-        return Path(plain_text(path)).expanduser()
+        return parsed.expanduser()
     except RuntimeError as error:
         raise UsageError(
             f"the home directory in {hide_secrets(str(path))} is unknown; set HOME, "

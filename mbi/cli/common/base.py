@@ -153,10 +153,9 @@ class Session:
         """The user's key files."""
         from mbi.cli.common.keystore import KeyStore
 
-        directory = Path(self.settings.keys)
         passphrase_file = self.settings.passphrase_file
-        passphrase_path = None if passphrase_file is None else Path(passphrase_file)
-        return KeyStore(directory, passphrase_path, self._keys_source)
+        passphrase_path = None if passphrase_file is None else Path(expand_tilde(passphrase_file))
+        return KeyStore(self.settings.keys, passphrase_path, self._keys_source)
 
     def resolve_address(self, address_or_key: str) -> str:
         """Return the argument if it is an address, or else the address of the named key."""
@@ -364,8 +363,29 @@ ASSET_DECIMALS_OPTION: Final = click.Option(
 OFFLINE_OPTIONS: Final = (CHAIN_ID_OPTION, ASSET_DECIMALS_OPTION)
 """Options that supply the chain id and asset decimals, so that a command can run without a node."""
 
-EXISTING_DIRECTORY: Final = click.Path(exists=True, file_okay=False, path_type=Path)
-PATH: Final = click.Path(path_type=Path)
+
+def expand_tilde(text: str) -> str:
+    """Expand a path that is ``~`` or starts with ``~/``, as shells do not in ``--dir=~/demo``.
+
+    Raises:
+        UsageError: The home directory is needed, but is unknown.
+    """
+    if Path(text).parts[:1] != ("~",):
+        return text
+    from mbi.sdk.keys import expand_home
+
+    return str(expand_home(text))  # This keeps ./~/demo literal.
+
+
+class _UserPath(click.Path):
+    """A path whose ``~`` is expanded before click checks it."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        return super().convert(expand_tilde(os.fspath(value)), param, ctx)
+
+
+EXISTING_DIRECTORY: Final = _UserPath(exists=True, file_okay=False, path_type=Path)
+PATH: Final = _UserPath(path_type=Path)
 """Parameter type for a path that does not have to exist."""
 
 

@@ -53,7 +53,7 @@ from ledger.values import (
     time_text,
     units_text,
 )
-from mbi.cli.common.base import MINOR_UNITS_ADVICE, Session, require_asset_id
+from mbi.cli.common.base import MINOR_UNITS_ADVICE, Session, expand_tilde, require_asset_id
 from mbi.cli.common.units import asset_of, is_relative_time, is_structure, parse_time
 from mbi.errors import NotReady, UsageError
 from mbi.sdk.requests import minor_units
@@ -406,11 +406,12 @@ def resolve_hash(text: str) -> str:
             file can be planted to replace a hash.
     """
     is_hash = _HEX_32_BYTES.fullmatch(text) is not None
-    if not Path(text).is_file():
+    path = Path(expand_tilde(text))
+    if not path.is_file():
         if is_hash:
             return text.lower()
         raise UsageError(f"{quote_input(text)} is neither a file nor a hash of 64 hex digits")
-    with Path(text).open("rb") as file:
+    with path.open("rb") as file:
         file_hash = file_digest(file, "sha256").hexdigest()
     if is_hash and file_hash != text.lower():
         raise UsageError(
@@ -423,7 +424,7 @@ def resolve_hash(text: str) -> str:
 def _resolve_secret(text: str) -> str:
     if _HEX_32_BYTES.fullmatch(text):
         return text.lower()
-    path = Path(text)
+    path = Path(expand_tilde(text))
     # The message omits the text and the file's content, which may be a mistyped secret.
     if not path.is_file() or path.stat().st_size != _PREIMAGE_BYTES:
         raise UsageError("a secret must be 64 hex digits, or a file of exactly 32 bytes")
