@@ -68,6 +68,8 @@ RATE_LIMIT_CODES: Final = frozenset({"rate_limited", "too_many_connections"})
 NOT_FORWARDED_STATUSES: Final = frozenset({401, 407, 413})
 """The statuses with which a proxy refuses a request before passing it on: it lacks credentials, or
 is too large. Any other status may be that of a page that replaces a node's lost response."""
+PROXY_RATE_LIMIT_STATUSES: Final = frozenset({429, 503})
+"""The statuses with which a proxy limits the rate of requests. nginx uses 503 by default."""
 
 
 class Call(msgspec.Struct, kw_only=True):
@@ -102,12 +104,20 @@ class _NodeFailure(PicklableError):
     """One node did not serve a request."""
 
     def __init__(
-        self, error: MbiError, *, is_permanent: bool = False, retry_after_s: float = 0
+        self,
+        error: MbiError,
+        *,
+        is_permanent: bool = False,
+        retry_after_s: float = 0,
+        keeps_check: bool = False,
     ) -> None:
         self.error = error
         self.is_permanent = is_permanent
         """Whether it is pointless to send the request to the same node again."""
         self.retry_after_s = retry_after_s
+        self.keeps_check = keeps_check
+        """Whether the last check of the node's status stays valid. Under a proxy's rate limit,
+        a new check before each retry would use up the one request that is allowed."""
 
 
 class NodePool:
@@ -178,7 +188,7 @@ class NodePool:
                 return (yield from self._exchange(node, call))
             except _NodeFailure as failure:
                 errors[node] = failure.error
-                self.avoid(node)
+                self.avoid(node, keeps_check=failure.keeps_check)
                 if failure.is_permanent or not self._may_repeat(failure.error):
                     del next_try_s[node]
                 else:
@@ -189,9 +199,10 @@ class NodePool:
                 break
         raise _combine(list(errors.values()))
 
-    def avoid(self, node: NodeUrl) -> None:
-        """Move a node to the end of the order, and check it again before its next use."""
-        self._checked_until.pop(node, None)
+    def avoid(self, node: NodeUrl, *, keeps_check: bool = False) -> None:
+        """Move a node to the end of the order, and forget its last check unless ``keeps_check``."""
+        if not keeps_check:
+            self._checked_until.pop(node, None)
         self.nodes = [*(other for other in self.nodes if other is not node), node]
 
     def observe_height(self, height: int) -> None:
@@ -404,6 +415,7 @@ def _foreign_response(node: NodeUrl, call: Call, response: Response) -> _NodeFai
         Unreachable(message),
         is_permanent=not _is_temporary(response.status),
         retry_after_s=_integer_header(response, "retry-after"),
+        keeps_check=response.status in PROXY_RATE_LIMIT_STATUSES,
     )
 
 
