@@ -47,7 +47,7 @@ def status(session: Session) -> None:
 def _missing_peers(session: Session) -> list[Json] | None:
     """Return the node's peers that are not connected, or None if the list cannot be read."""
     try:
-        peers = session.client().get("/v1/peers")["items"]
+        peers = _get_from_node(session, "/v1/peers", "items")["items"]
     except MbiError as error:
         session.output.note(f"the node's peers are not shown: {error}")
         return None
@@ -94,7 +94,7 @@ def wait(session: Session, height: int | None, can_stop: str | None) -> None:
                 _get_from_node(session, "/readyz", "checks")  # This fails unless the node is ready.
                 session.output.result({"ready": True}, f"node {client.url} is ready")
                 return
-            current_height = int(_get_from_node(session, "/v1/status", "chain_id")["height"])
+            current_height = int(client.get("/v1/status")["height"])
             progress = f"node {client.url} is at height {current_height}"
             if current_height >= height:
                 session.output.result({"height": current_height}, progress)

@@ -227,8 +227,6 @@ class NodePool:
             timeout_s = min(timeout_s, STATUS_TIMEOUT_S)
         result = yield _to_exchange(node, status_call, extra_query={}, timeout_s=timeout_s)
         status = _decode(node, status_call, result)
-        if not isinstance(status, dict) or "chain_id" not in status:
-            raise _foreign_response(node, status_call, result)
         self.chain_id = self.chain_id or status["chain_id"]
         if status["chain_id"] != self.chain_id:
             message = f"node {node} serves the chain {status['chain_id']}, not {self.chain_id}"

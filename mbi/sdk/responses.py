@@ -56,8 +56,8 @@ def is_nodes_error(method: str, path: str, status: int, document: Any) -> bool:
 def is_nodes_result(method: str, path: str, document: Any) -> bool:
     """Return whether the document of a successful response has the form that a node gives it.
 
-    This checks only the routes that report the outcome of a transaction. Any document passes for
-    another route.
+    This checks only the node's status and the routes that report the outcome of a transaction. Any
+    document passes for another route.
     """
     match method, path:
         case "POST", "/v1/transactions":
@@ -67,6 +67,8 @@ def is_nodes_result(method: str, path: str, document: Any) -> bool:
             return isinstance(items, list) and bool(items) and all(map(_is_batch_item, items))
         case "POST", "/dev/faucet":
             return _has_fields(document, "outcome") and _is_outcome(document["outcome"])
+        case "GET", "/v1/status":
+            return _has_fields(document, "chain_id", "height", "ready")
         case "GET", _ if _TRANSACTION_PATH.fullmatch(path):
             return _is_outcome(document)
     return document is not None

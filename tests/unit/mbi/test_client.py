@@ -42,6 +42,7 @@ GATEWAY_RESULTS = [
     {"message": "maintenance"},
     {"id": "request-7", "status": "failed"},
     {"ready": True, "height": 99, "outcome": {"status": "failed"}},
+    {"chain_id": "another-product"},
     ["maintenance"],
 ]
 UNKNOWN_PATH = {"type": "/problems/unknown_path", "code": "unknown_path", "status": 404}
@@ -122,6 +123,9 @@ def test_nodes_rejection_is_recognized_without_its_headers(node: FakeNode) -> No
         (f"{SUBMIT}/{ID}", f"tx wait {ID}", ExitCode.UNREACHABLE),
         ("/dev/faucet", "account new mary", ExitCode.UNKNOWN),
         ("/readyz", "wait --timeout 0.1", ExitCode.UNREACHABLE),
+        ("/v1/status", STATUS, ExitCode.UNREACHABLE),
+        ("/v1/status", SEND, ExitCode.UNREACHABLE),
+        ("/v1/peers", STATUS, ExitCode.OK),
         ("/v1/status", "wait --height 1 --timeout 0.1", ExitCode.UNREACHABLE),
         ("/v1/consensus", "wait --can-stop gov-1 --timeout 0.1", ExitCode.UNREACHABLE),
     ],

@@ -81,4 +81,5 @@ def test_an_invalid_response_counts_as_no_response(
     node.documents[path] = document
     (warning,) = mbi_json(f"node rejoin --home {home} --node {node.url}")["warnings"]
     assert "cannot tell whether the other validators have a quorum" in warning
-    assert "invalid response" in warning
+    reason = "not a node's response" if path == "/v1/status" else "invalid response"
+    assert reason in warning
