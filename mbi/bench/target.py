@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from ledger.values import Digest
-from mbi.errors import UsageError
+from mbi.errors import NotReady, UsageError
 from mbi.localnet.builder import build_network
 from mbi.localnet.genesis import ISSUER
 from mbi.localnet.network import NodeEntry, require_free_ports
@@ -25,6 +25,9 @@ from mbi.sdk.urls import NodeUrl, parse_node_url
 START_S_PER_NODE: Final = 3.0
 """Additional time that a temporary network may take to start, for each of its nodes."""
 CLIENT_TIMEOUT_S: Final = 60.0
+CATCH_UP_TIMEOUT_S: Final = 60.0
+"""Longest wait for the nodes that are starting or catching up, all together."""
+CATCH_UP_POLL_S: Final = 0.5
 ROUND_TRIP_SAMPLES: Final = 3
 """Number of requests that measure a round trip. The first one also opens the connection."""
 
@@ -77,10 +80,13 @@ def connect(url: NodeUrl) -> Client:
     return Client(url.base, headers=url.headers, retry=False)
 
 
-def query_target(url_texts: Sequence[str], asset: str) -> Target:
-    """Describe a running development network.
+def query_target(
+    url_texts: Sequence[str], asset: str, on_progress: Callable[[str], None] = lambda _: None
+) -> Target:
+    """Describe a running development network, once none of the nodes is starting or catching up.
 
     Raises:
+        NotReady: A node is still starting or catching up after ``CATCH_UP_TIMEOUT_S``.
         Unreachable: One of the URLs does not lead to a node.
         UsageError: A URL is malformed or repeated, the nodes belong to different networks, or
             the network is not a development network.
@@ -94,13 +100,14 @@ def query_target(url_texts: Sequence[str], asset: str) -> Target:
     for url in urls[1:]:
         if connect(url).chain_id() != chain_id:
             raise UsageError(f"{url} and {urls[0]} belong to different networks; check the URLs")
-    client = Client(*url_texts, chain_id=chain_id, timeout=CLIENT_TIMEOUT_S)
-    status = client.get("/v1/status")
+    status = connect(urls[0]).get("/v1/status")
     if not status["dev"]:
         raise UsageError(
             f"{status['network']} is not a development network, and a benchmark leaves accounts "
             "and funds behind for ever; measure a development network on similar machines instead"
         )
+    _wait_for_catch_up(urls, on_progress)
+    client = Client(*url_texts, chain_id=chain_id, timeout=CLIENT_TIMEOUT_S)
     return Target(
         urls=urls,
         client=client,
@@ -109,6 +116,24 @@ def query_target(url_texts: Sequence[str], asset: str) -> Target:
         asset=asset,
         round_trips_s=tuple(map(_measure_round_trip_s, urls)),
     )
+
+
+def _wait_for_catch_up(urls: Sequence[NodeUrl], on_progress: Callable[[str], None]) -> None:
+    """Wait for the nodes that would not yet know the benchmark's accounts."""
+    deadline_s = time.monotonic() + CATCH_UP_TIMEOUT_S
+    for url in urls:
+        client = connect(url)
+        is_announced = False
+        while (status := client.get("/v1/status")).get("state") in ("starting", "catching_up"):
+            if time.monotonic() >= deadline_s:
+                raise NotReady(
+                    f"node {url} is still starting or catching up after {CATCH_UP_TIMEOUT_S:g} s: "
+                    f"{status['reason']}; repeat the benchmark when that node is ready"
+                )
+            if not is_announced:
+                on_progress(f"waiting for node {url}: {status['reason']}")
+                is_announced = True
+            time.sleep(CATCH_UP_POLL_S)
 
 
 def _measure_round_trip_s(url: NodeUrl) -> float:
