@@ -191,6 +191,16 @@ def _locking_of_charged_titles(script: Script) -> None:
     check("the holder of an expired charge is no witness", "consent_missing", "alice", lapsed)
 
 
+def _locking_by_the_holder_of_the_charge(script: Script) -> None:
+    """A giver cannot be a witness, and neither her signature nor her lock replaces that."""
+    shed = f"{LAND}:SHED"
+    own_charge = make.charge("alice", "alice", title=shed)
+    script.prepare("land+alice", make.title("SHED", alice=2), own_charge)
+    pledge = terms(leg("alice", "bob", shed, 2), witness="land")
+    case = "an owner locks a title that she has charged to herself"
+    script.check(case, "consent_missing", "alice", pledge)
+
+
 def _delivery_of_titles_from_the_genesis(script: Script) -> None:
     for sale in _GENESIS_SALES:
         affirmation = affirm(settlement_id(address("alice"), sale.proposal))
@@ -241,4 +251,5 @@ def document() -> dict[str, Any]:
     _delivery_of_titles(script)
     _locking_of_charged_titles(script)
     _delivery_of_titles_from_the_genesis(script)
+    _locking_by_the_holder_of_the_charge(script)
     return script.document()
