@@ -22,7 +22,7 @@ columns = [name for _, name, *_ in database.execute("pragma table_info(deposits)
 if columns[-2:] != ["sender", "settlement_id"]:
     sys.exit(
         f"{file} is from an older version; add the columns sender and settlement_id to its table, "
-        "in that order, because a new file would book every deposit again"
+        "in that order. Do not start a new file, which would book every deposit again"
     )
 (last,) = database.execute("select cursor from deposits order by rowid desc").fetchone() or [None]
 for deposit in mbi.Client(*urls).deposits(address, after=last):

@@ -26,8 +26,9 @@ START_S_PER_NODE: Final = 3.0
 """Additional time that a temporary network may take to start, for each of its nodes."""
 CLIENT_TIMEOUT_S: Final = 60.0
 CATCH_UP_TIMEOUT_S: Final = 60.0
-"""Longest wait for the nodes that are starting or catching up, all together."""
+"""Longest total wait for nodes that are starting or catching up."""
 CATCH_UP_POLL_S: Final = 0.5
+"""Interval at which such a node is asked for its status."""
 ROUND_TRIP_SAMPLES: Final = 3
 """Number of requests that measure a round trip. The first one also opens the connection."""
 

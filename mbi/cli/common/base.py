@@ -365,7 +365,7 @@ OFFLINE_OPTIONS: Final = (CHAIN_ID_OPTION, ASSET_DECIMALS_OPTION)
 
 
 def expand_tilde(text: str) -> str:
-    """Expand a path that is ``~`` or starts with ``~/``, as shells do not in ``--dir=~/demo``.
+    """Expand a path that is ``~`` or starts with ``~/``. Shells leave ``--dir=~/demo`` as is.
 
     Raises:
         UsageError: The home directory is needed, but is unknown.

@@ -98,7 +98,7 @@ const approvers = (settlement) => [...new Set([...givers(settlement), ...settlem
 
 const EXPIRED = {
   status: "Expired: anyone can now cancel it to return the assets",
-  lead: "The deadline has passed. Locked assets return to their owners only when somebody cancels it.",
+  lead: "The deadline has passed. Locked assets return to their owners only after a cancellation.",
 };
 
 /** Return the `status` text, its `tone`, and the paragraph below the heading (`lead`). */
