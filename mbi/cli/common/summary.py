@@ -154,7 +154,8 @@ def _delivery_text(terms: ProposeSettlement) -> str:
     condition = "the secret is revealed" if terms.lock else "all givers and witnesses have affirmed"
     until = time_text(terms.until_ms)
     return (
-        f"the legs are delivered only if {condition} by {until}; a cancellation, a freeze, an "
+        f"the legs are delivered only if {condition} by {until}; delivery follows as soon as that "
+        "condition is met, possibly in this transaction; before that, a cancellation, a freeze, an "
         "asset's issuer or a caveat can still prevent the delivery"
     )
 
@@ -165,6 +166,10 @@ def _gives(account: Address, terms: ProposeSettlement) -> bool:
 
 def _affirmation_effects(actor: Address, terms: ProposeSettlement) -> Iterator[tuple[str, str]]:
     """Yield a label and a text for each consequence of affirming an exchange."""
+    is_only_giver = all(leg.giver == actor for leg in terms.legs)
+    if is_only_giver and terms.lock is None and not terms.witnesses:
+        yield "delivery", "the legs are delivered at once, like a transfer"
+        return
     yield "delivery", _delivery_text(terms)
     if _gives(actor, terms):
         lock_text = (

@@ -19,7 +19,7 @@ from ledger.instruments.assets import Burn
 from ledger.instruments.attestations import Attestation
 from ledger.instruments.governance import SetOrganisation
 from ledger.instruments.organisations import Licence, RevokeLicence
-from ledger.instruments.settlements import Settlement, settlement_id
+from ledger.instruments.settlements import Delivered, Settlement, settlement_id
 from ledger.json_codec import operation_to_json
 from ledger.operation import Operation
 from ledger.records import Asset, AssetClass
@@ -363,7 +363,47 @@ def test_the_summary_of_a_charge_names_the_owners_although_another_account_acts(
 def test_the_preview_promises_neither_a_delivery_nor_a_release_at_the_expiry(
     chain: Chain, lock: Digest | None
 ) -> None:
-    terms = replace(propose_settlement(chain.until(), leg("alice", "bob", MYR, 1)), lock=lock)
+    payment = leg("alice", "bob", MYR, 1)
+    witnesses = () if lock else ("carol",)
+    terms = propose_settlement(chain.until(), payment, witnesses=witnesses, lock=lock)
     effects = later_effects(Session().view, terms, address("alice"))
     assert re.search("only if .*cancellation.*freeze.*issuer.*caveat", effects["delivery"])
     assert "until delivery or cancellation, even after the expiry" in effects["locked"]
+
+
+@pytest.mark.parametrize(
+    ("givers", "witnesses", "actors", "is_like_transfer"),
+    [
+        pytest.param(["alice"], (), ["alice"], True, id="payment"),
+        pytest.param(["alice", "alice"], (), ["alice"], True, id="two-payments"),
+        pytest.param(["alice"], (), ["bob", "alice"], True, id="bill"),
+        pytest.param(["alice", "carol"], (), ["alice", "carol"], False, id="two-givers"),
+        pytest.param(["alice"], ("carol",), ["alice", "carol"], False, id="witness-last"),
+        pytest.param(["alice"], ("carol",), ["bob", "carol", "alice"], False, id="giver-last"),
+    ],
+)
+def test_the_preview_says_when_the_ledger_delivers(
+    chain: Chain,
+    givers: list[str],
+    witnesses: tuple[str, ...],
+    actors: list[str],
+    is_like_transfer: bool,
+) -> None:
+    """The first of the actors proposes the settlement, and the others affirm it."""
+    legs = [leg(giver, "bob", MYR, 1) for giver in givers]
+    terms = propose_settlement(chain.until(), *legs, witnesses=witnesses)
+    proposer = address(actors[0])
+    view = Session().view
+    view.expect_terms([terms], proposer)
+    for actor in actors:
+        operation = terms if actor == actors[0] else affirm(settlement_id(proposer, terms))
+        effects = later_effects(view, operation, address(actor))
+        events = chain.send(actor, operation).events
+        is_delivered = any(isinstance(event, Delivered) for event in events)
+        assert is_delivered == (actor == actors[-1])
+        if is_delivered and is_like_transfer:
+            assert "delivered at once, like a transfer" in effects["delivery"]
+            assert "locked" not in effects
+        else:
+            assert re.search("only if .*as soon as .*in this transaction", effects["delivery"])
+            assert ("locked" in effects) == (actor in givers)
