@@ -179,6 +179,16 @@ function rejectSeconds(timeMs, path) {
   expect(!timeMs || timeMs >= YEAR_2000_MS, path, "milliseconds since 1970, not seconds", timeMs);
 }
 
+/** Reject a slip such as `lock: response.lock` where it would turn an offer into a payment. */
+function rejectUndefinedLock(operation, sender, path) {
+  const hasUndefinedLock = "lock" in operation && operation.lock === undefined;
+  if (operation.type !== "propose_settlement" || !hasUndefinedLock) return;
+  const actor = operation.source ?? sender;
+  const hasOtherGiver = operation.legs.some((leg) => leg.giver !== actor);
+  const waitsForOthers = hasOtherGiver || operation.witnesses.length > 0;
+  expect(waitsForOthers, path, "a hash (without one, this proposal pays at once)", operation.lock);
+}
+
 /**
  * Sign a transaction with one key, without contacting a node (protocol section 2).
  * @param schema The response of `GET /v1/schema`.
@@ -226,6 +236,9 @@ function encodeBody(schema, chainId, signer, transaction) {
     [publicKey],
   ];
   rejectSeconds(untilMs, "until_ms");
+  for (const [index, operation] of operations.entries()) {
+    rejectUndefinedLock(operation, sender, `operations[${index}].lock`);
+  }
   const message = tagged("MBI-TX-v1", toWire(chainId, BYTES_32, "chainId"), pack(body));
   return { body, message, publicKey };
 }

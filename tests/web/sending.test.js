@@ -125,6 +125,38 @@ test("an idempotency key is refused wherever it would be ignored", async () => {
   for (const call of calls) await assert.rejects(call, INVALID, String(call));
 });
 
+test("an undefined lock is refused only in a proposal that would pay at once", async () => {
+  const gives = { giver: alice.address, receiver: bob.address, asset: alice.asset, amount: "1" };
+  const gets = { ...gives, giver: bob.address, receiver: alice.address };
+  const { now_ms: nowMs } = await client.request("/v1/status");
+  const terms = { salt: 0, legs: [gives], witnesses: [], until_ms: nowMs + 60_000 };
+  const offer = { type: "propose_settlement", ...terms };
+  const slip = { ...offer, lock: undefined };
+  const fields = { sender: alice.address, nonce: 1n, until_ms: nowMs, memo: "" };
+  const calls = [
+    (operations) => client.send(key, alice.address, operations),
+    (operations) => client.sign(key, alice.address, operations),
+    (operations) => mbi.sign(schema, "00".repeat(32), key, { ...fields, operations }),
+  ];
+  const refused = [
+    slip,
+    { ...slip, source: null, legs: [gives, gives] },
+    { ...slip, source: bob.address, legs: [gets] },
+  ];
+  const expected = { ...INVALID, message: /^operations\[1\]\.lock: .*at once/ };
+  for (const call of calls) {
+    for (const proposal of refused) await assert.rejects(call([payment("1"), proposal]), expected);
+  }
+  await client.sign(key, alice.address, [
+    offer,
+    { ...offer, lock: null },
+    { ...slip, legs: [gives, gets] },
+    { ...slip, legs: [gets] },
+    { ...slip, source: bob.address },
+    { ...slip, witnesses: [accounts[2].address] },
+  ]);
+});
+
 test("the basic encoders reject what they cannot represent", () => {
   for (const value of [-2, -33, 1.5, NaN, 2 ** 53, 2n ** 64n, undefined, {}, "\ud800", Array(1)]) {
     assert.throws(() => pack(value), INVALID, inspect(value));
