@@ -358,6 +358,15 @@ function isNodesResult(path, result) {
   }
 }
 
+/** Tell a node's schema from a proxy's JSON. */
+function isSchema({ operations, events, records }) {
+  const isLayout = (layout) => Number.isInteger(layout?.tag) && Array.isArray(layout.fields);
+  return [operations, events, records].every((section) => {
+    const layouts = isPlainObject(section) ? Object.values(section) : [];
+    return layouts.length > 0 && layouts.every(isLayout);
+  });
+}
+
 /** Return whether the error of a submission may have come in place of a node's lost response. */
 function mayHideAcceptance(error) {
   if (error.wasRedirected) return true;
@@ -517,16 +526,23 @@ export class Client {
   /** Get the binary layout of operations, events and records. It is cached after the first call. */
   async schema() {
     // The promise is cached, so that concurrent calls share one request.
-    this.#schema ??= this.request("/v1/schema").catch((error) => {
+    this.#schema ??= this.#downloadSchema().catch((error) => {
       this.#schema = undefined;
       throw error;
     });
     return this.#schema;
   }
 
+  async #downloadSchema() {
+    const schema = await this.request("/v1/schema");
+    if (!isSchema(schema)) throw this.#unexpectedResponse("/v1/schema", { status: 200 });
+    return schema;
+  }
+
   /** Get the node's status, and throw `wrong_chain` if it serves another network than expected. */
   async #status() {
     const status = await this.request("/v1/status");
+    if (!isHex(status.chain_id)) throw this.#unexpectedResponse("/v1/status", { status: 200 });
     if (this.#chainId !== undefined && status.chain_id !== this.#chainId) {
       const message = `${this.url} serves the chain ${status.chain_id}, not ${this.#chainId}`;
       throw new MbiError("wrong_chain", message);

@@ -607,6 +607,24 @@ test("a failed download of the schema is not cached", async (context) => {
   assert.deepEqual(await fresh.schema(), schema);
 });
 
+test("a proxy's JSON passes neither for the schema nor for the status", async (context) => {
+  const proxy = await startProxy(context, client.url);
+  const fresh = new Client(proxy.url);
+  const documents = [{ message: "maintenance" }, [], "ok", 0];
+  for (const part of ["paused", [], {}, { transfer: null }, { transfer: { tag: 7 } }]) {
+    documents.push({ ...schema, operations: part });
+  }
+  for (const path of ["/v1/schema", "/v1/status"]) {
+    for (const document of documents) {
+      proxy.intercept = (request, response, pass) =>
+        request.url === path ? response.end(JSON.stringify(document)) : pass();
+      await assert.rejects(pay(fresh, "1"), { code: "unexpected_response" });
+    }
+  }
+  proxy.intercept = null;
+  assert.equal(await amountPaidDuring(() => pay(fresh, "1")), 1n);
+});
+
 test("credentials reach a proxy under a sub-path, and are never printed", async (context) => {
   const proxy = await startProxy(context, client.url);
   const password = "s3cret/@é";
