@@ -687,7 +687,8 @@ export class Client {
       // Only the reads are repeated, because the error of an outside signer may be a refusal.
       const draft = () => this.#draft(sender, operations, signingOptions);
       const { chainId, transaction } = await retryReads(deadlineMs, draft);
-      return sign(schema, chainId, key, transaction);
+      const { id, tx } = await sign(schema, chainId, key, transaction);
+      return { id, tx, chainId };
     };
 
     let signed = await signAfresh();
@@ -716,6 +717,7 @@ export class Client {
         return original ?? { id: originalId, height: null, replayed: true };
       }
       if (code === "idempotency_conflict") throw conflictError(idempotencyKey, originalId);
+      if (code === "expired") await this.#confirmExpiry(signed, deadlineMs);
       // Only an expired transaction can be replaced, because it can never be executed.
       if (code !== "expired" || performance.now() >= deadlineMs) {
         const failure = status === "failed" ? await this.#explainFailure(signed.id, height) : null;
@@ -727,6 +729,19 @@ export class Client {
       await sleep(RETRY_PAUSE_MS);
       signed = await signAfresh();
     }
+  }
+
+  /**
+   * Throw `outcome_unknown` unless the node still serves the chain of an expired transaction. A
+   * chain that continues an export also says `expired` of a payment that the old chain made.
+   */
+  async #confirmExpiry({ id, chainId }, deadlineMs) {
+    const status = await retryReads(deadlineMs, () => this.#status()).catch(() => null);
+    if (status?.chain_id === chainId) return;
+    const message =
+      `transaction ${id} may have taken effect: the node called it expired, but did not confirm ` +
+      `that it serves the chain ${chainId}, for which it was signed; look it up on that chain`;
+    throw new MbiError("outcome_unknown", message, { transactionId: id });
   }
 
   /** Throw if a transaction could publish the secret of a hash lock and then fail. */

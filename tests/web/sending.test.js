@@ -431,6 +431,50 @@ function passDeadline(context) {
   return () => mock.restore();
 }
 
+test("an expiry is believed only if the status then names the transaction's chain", async (context) => {
+  const status = await client.request("/v1/status");
+  const proxy = await startProxy(context, client.url);
+  const otherChain = (request, response) =>
+    response.end(JSON.stringify({ ...status, chain_id: "00".repeat(32) }));
+  const cases = [
+    { respond: otherChain },
+    { respond: otherChain, isLate: true },
+    { respond: otherChain, options: { idempotencyKey: randomUUID() } },
+    { respond: otherChain, settings: { chainId: status.chain_id } },
+    { respond: (request, response) => response.end("{}") },
+    { respond: badGateway, isLate: true },
+  ];
+  for (const { respond, isLate, options, settings } of cases) {
+    let restoreClock;
+    proxy.intercept = (request, response, pass) => {
+      if (request.method !== "POST") return pass();
+      if (isLate) restoreClock = passDeadline(context);
+      proxy.intercept = respond;
+      return pass(() => respondWithProblem(response, 422, "expired"));
+    };
+    const sending = pay(new Client(proxy.url, settings), "1", options);
+    const error = await sending.then(assert.fail, (caught) => caught);
+    restoreClock?.();
+    assert.equal(error.code, "outcome_unknown");
+    assert.match(error.message, new RegExp(`may have taken effect.*${status.chain_id}`));
+    const outcome = await client.request(`/v1/transactions/${error.transactionId}`);
+    assert.equal(outcome.status, "finalized");
+  }
+});
+
+test("an expired transaction is replaced after an outage of the status", async (context) => {
+  const proxy = await startProxy(context, client.url);
+  proxy.intercept = (request, response, pass) => {
+    if (request.method !== "POST") return pass();
+    proxy.intercept = (...exchange) => {
+      proxy.intercept = null;
+      badGateway(...exchange);
+    };
+    return respondWithProblem(response, 422, "expired");
+  };
+  assert.equal(await amountPaidDuring(() => pay(new Client(proxy.url), "3")), 3n);
+});
+
 test("a proxy's page in place of the node's response is an unknown outcome", async (context) => {
   const proxy = await startProxy(context, client.url);
   const nodesError = (code, status) => JSON.stringify({ type: `/problems/${code}`, code, status });
