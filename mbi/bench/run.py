@@ -22,7 +22,7 @@ from mbi.bench.generator import Generator
 from mbi.bench.load import LATENCY_LIMIT_S, Load, Plan, Stage
 from mbi.bench.recording import Recording
 from mbi.bench.search import Search
-from mbi.bench.target import Target
+from mbi.bench.target import Target, wait_for_block
 from mbi.errors import MbiError
 from mbi.sdk.keys import Key, Signer
 from node.process.tuning import raise_open_files_limit
@@ -94,6 +94,9 @@ class Benchmark:
         funding = fund_accounts(self.target, self._funder, self._keys, self.plan.initial_balance)
         self._run_with_progress("funding", funding)
         self.first_height = self._next_height()
+        # Even a ready node may be some blocks behind, and would reject the new accounts' payments.
+        waiting = wait_for_block(self.target.urls, self.first_height - 1)
+        self._run_with_progress("waiting until every node has the funded accounts", waiting)
         if not self.target.nodes:  # The exit of a temporary node is reported with its cause.
             validators = self.target.client.get("/v1/consensus")["validators"]
             self.absent_validators = [item["name"] for item in validators if not item["voting"]]

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from ledger.values import Digest
-from mbi.errors import NotReady, UsageError
+from mbi.errors import MbiError, NotReady, UsageError
 from mbi.localnet.builder import build_network
 from mbi.localnet.genesis import ISSUER
 from mbi.localnet.network import NodeEntry, require_free_ports
@@ -26,9 +26,13 @@ START_S_PER_NODE: Final = 3.0
 """Additional time that a temporary network may take to start, for each of its nodes."""
 CLIENT_TIMEOUT_S: Final = 60.0
 CATCH_UP_TIMEOUT_S: Final = 60.0
-"""Longest total wait for nodes that are starting or catching up."""
+"""Longest total wait for nodes that are starting or catching up, and again after the funding."""
 CATCH_UP_POLL_S: Final = 0.5
 """Interval at which such a node is asked for its status."""
+HEIGHT_TIMEOUT_S: Final = 2.0
+"""Longest wait for a node to report its height. Ctrl-C takes effect only between two requests."""
+HEIGHT_FAILURES_MAX: Final = 3
+"""Number of such requests that must fail in a row before a node is skipped."""
 ROUND_TRIP_SAMPLES: Final = 3
 """Number of requests that measure a round trip. The first one also opens the connection."""
 
@@ -134,6 +138,27 @@ def _wait_for_catch_up(urls: Sequence[NodeUrl], on_progress: Callable[[str], Non
             if not is_announced:
                 on_progress(f"waiting for node {url}: {status['reason']}")
                 is_announced = True
+            time.sleep(CATCH_UP_POLL_S)
+
+
+def wait_for_block(urls: Sequence[NodeUrl], height: int) -> Iterator[float]:
+    """Wait until every node has a block, and yield the completed fraction before each request.
+
+    The wait ends after ``CATCH_UP_TIMEOUT_S`` in all. A node that is down or stuck causes no error
+    here, because the run reports it.
+    """
+    deadline_s = time.monotonic() + CATCH_UP_TIMEOUT_S
+    for index, url in enumerate(urls):
+        client = Client(url.base, headers=url.headers, retry=False, timeout=HEIGHT_TIMEOUT_S)
+        failures = 0
+        while failures < HEIGHT_FAILURES_MAX and time.monotonic() < deadline_s:
+            yield index / len(urls)
+            try:
+                if client.get("/v1/status")["height"] >= height:
+                    break
+                failures = 0
+            except MbiError:
+                failures += 1
             time.sleep(CATCH_UP_POLL_S)
 
 
