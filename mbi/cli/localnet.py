@@ -294,7 +294,10 @@ def stop(session: Session, network: LocalNetwork) -> None:
 @localnet.command()
 @_network_option
 def status(session: Session, network: LocalNetwork) -> None:
-    """Show the state and block height of each node."""
+    """Show the state and block height of each node.
+
+    The exit code is 0 even if the network is stopped, so scripts use `mbi wait --node URL`.
+    """
     _print_status(session, network)
 
 
