@@ -542,7 +542,8 @@ export class Client {
   /** Get the node's status, and throw `wrong_chain` if it serves another network than expected. */
   async #status() {
     const status = await this.request("/v1/status");
-    if (!isHex(status.chain_id)) throw this.#unexpectedResponse("/v1/status", { status: 200 });
+    const namesChain = /^[0-9a-f]{64}$/.test(status.chain_id);
+    if (!namesChain) throw this.#unexpectedResponse("/v1/status", { status: 200 });
     if (this.#chainId !== undefined && status.chain_id !== this.#chainId) {
       const message = `${this.url} serves the chain ${status.chain_id}, not ${this.#chainId}`;
       throw new MbiError("wrong_chain", message);

@@ -654,7 +654,7 @@ test("a failed download of the schema is not cached", async (context) => {
 test("a proxy's JSON passes neither for the schema nor for the status", async (context) => {
   const proxy = await startProxy(context, client.url);
   const fresh = new Client(proxy.url);
-  const documents = [{ message: "maintenance" }, [], "ok", 0];
+  const documents = [{ message: "maintenance" }, { chain_id: "" }, [], "ok", 0];
   for (const part of ["paused", [], {}, { transfer: null }, { transfer: { tag: 7 } }]) {
     documents.push({ ...schema, operations: part });
   }
