@@ -155,7 +155,8 @@ class Client:
         """Check that it is safe to send the secrets of hash locks in a transaction, if it has any.
 
         A claim that fails still publishes its secret. :meth:`submit` and :meth:`Account.send`
-        therefore call this method first. Call it yourself if you submit in another way.
+        therefore call this method first. Call it yourself if you submit in another way. Unlike
+        :meth:`simulate`, it compares a secret of 32 zeros with the lock too.
 
         Raises:
             TransactionRejected: The simulation fails with the code in ``reason``, or the reason is

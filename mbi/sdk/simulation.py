@@ -33,7 +33,7 @@ from mbi.errors import NotReady, TransactionRejected, UsageError
 from mbi.results import Json
 from mbi.sdk import queries
 from mbi.sdk.pool import NodePool
-from mbi.sdk.settlements import verify_terms
+from mbi.sdk.settlements import Terms, verify_terms
 from mbi.sdk.steps import Steps
 from mbi.sdk.transactions import Transaction
 
@@ -52,6 +52,7 @@ SUBMITTED_CODES: Final = {
 _EARLIER_CODES: Final = {*SUBMITTED_CODES.values(), IdempotencyDuplicate.code}
 """The codes which say that the same operations were sent before, and may have taken effect."""
 _ENDED: Final = "the settlement has just ended"
+_MISMATCH: Final = "the secret does not match the settlement's hash lock"
 
 
 def simulate(pool: NodePool, transaction: Transaction) -> Steps[Json]:
@@ -59,7 +60,7 @@ def simulate(pool: NodePool, transaction: Transaction) -> Steps[Json]:
     decoded = transaction.decoded
     require_valid_signatures(decoded)
     yield from queries.require_chain(pool, transaction.chain_id)
-    body = simulation_body(decoded)
+    body = _simulation_body(decoded)
     simulation: Json = yield from queries.post(pool, SIMULATE_PATH, body, repeatable=True)
     if claims(decoded):
         simulation = yield from _correct_for_secrets(pool, transaction, simulation)
@@ -91,10 +92,18 @@ def _correct_for_secrets(pool: NodePool, transaction: Transaction, simulation: J
             return _failed(simulation, SettlementClosed.code, _ENDED, operation_index=index)
         assert claim.secret is not None
         is_blank = not any(claim.secret)
-        if not is_blank and sha256(claim.secret) != terms.lock:
-            detail = "the secret does not match the settlement's hash lock"
-            return _failed(simulation, WrongSecret.code, detail, operation_index=index)
+        if not is_blank and has_wrong_secret(claim, terms):
+            return _failed(simulation, WrongSecret.code, _MISMATCH, operation_index=index)
     return simulation
+
+
+def has_wrong_secret(affirmation: AffirmSettlement, terms: Terms) -> bool:
+    """Return whether an affirmation has a secret that opens no hash lock in its settlement's terms.
+
+    As in a block, 32 zeros are a secret like any other (protocol section 4.6).
+    """
+    lock = terms.lock if isinstance(terms, ProposeSettlement) else None
+    return affirmation.secret is not None and sha256(affirmation.secret) != lock
 
 
 def _claimed_terms(pool: NodePool, claim: AffirmSettlement) -> Steps[ProposeSettlement | None]:
@@ -135,23 +144,33 @@ def check_claims(pool: NodePool, transaction: Transaction) -> Steps[None]:
         terms = yield from _claimed_terms(pool, claim)
         if terms is None:
             raise _withheld(transaction, SettlementClosed.code, _ENDED)
-        if terms.until_ms < now_ms + CLAIM_MARGIN_MS:
-            detail = (
-                f"the settlement expires at {time_text(terms.until_ms)}, "
-                f"in less than {CLAIM_MARGIN_MS // 60_000} minutes"
-            )
-            raise _withheld(transaction, "expiry_close", detail)
-        if terms.until_ms < transaction.decoded.transaction.until_ms:
-            detail = "the transaction is signed for a time after the settlement's expiry"
-            raise _withheld(transaction, "expiry_close", detail)
+        if has_wrong_secret(claim, terms):  # The simulation has accepted zeros for any lock.
+            raise _withheld(transaction, WrongSecret.code, _MISMATCH)
+        require_time_left(transaction, terms, now_ms)
+
+
+def require_time_left(transaction: Transaction, terms: Terms, now_ms: int) -> None:
+    """Raise :class:`TransactionRejected` if a settlement could expire before its claim runs."""
+    if terms.until_ms < now_ms + CLAIM_MARGIN_MS:
+        detail = (
+            f"the settlement's expiry, {time_text(terms.until_ms)}, "
+            f"has passed or is less than {CLAIM_MARGIN_MS // 60_000} minutes away"
+        )
+        raise _withheld(transaction, "expiry_close", detail)
+    if terms.until_ms < transaction.decoded.transaction.until_ms:
+        detail = "the transaction is signed for a time after the settlement's expiry"
+        raise _withheld(transaction, "expiry_close", detail)
 
 
 def _withheld(transaction: Transaction, code: str, detail: str) -> TransactionRejected:
     message = (
-        f"{code}: {detail}; the claim was not sent, because a claim that fails publishes its "
-        "secret; only if the secret is public already, pass secret_is_public=True in Python or "
-        "--secret-is-public on the command line"
+        f"{code}: {detail}; the claim was not sent, because a claim that fails publishes its secret"
     )
+    if code != WrongSecret.code:  # A wrong secret can never succeed, so no option helps.
+        message += (
+            "; only if the secret is public already, pass secret_is_public=True in Python or "
+            "--secret-is-public on the command line"
+        )
     return TransactionRejected(message, code, transaction.id)
 
 
@@ -164,7 +183,7 @@ def claims(decoded: DecodedTransaction) -> dict[int, AffirmSettlement]:
     }
 
 
-def simulation_body(decoded: DecodedTransaction) -> Json:
+def _simulation_body(decoded: DecodedTransaction) -> Json:
     """Return the request body for ``SIMULATE_PATH``, with blank signatures and blank secrets."""
     operations: list[Operation] = list(decoded.transaction.operations)
     for index, claim in claims(decoded).items():

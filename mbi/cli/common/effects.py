@@ -14,6 +14,8 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, get_args, get_origin
 
+from msgspec.structs import replace
+
 from ledger.instruments.accounts import RegisterAccount, account_address
 from ledger.instruments.assets import SetAsset
 from ledger.instruments.freezes import FreezeAccount
@@ -30,8 +32,8 @@ from ledger.json_codec import base_type, field_types, to_json, union_members
 from ledger.operation import Operation
 from ledger.records import EMPTY_HOLDING, Holding, Record
 from ledger.registry import RECORDS
-from ledger.transaction import DecodedTransaction, Transaction
-from ledger.values import Address, Amount, TimeMs, Wire, format_address, name_of, time_text
+from ledger.transaction import NO_SIGNATURE, DecodedTransaction, Transaction
+from ledger.values import Address, Amount, TimeMs, Wire, encode, format_address, name_of, time_text
 from mbi.cli.common.base import Session
 from mbi.cli.common.confirm import Preview, change_text, fingerprint
 from mbi.cli.common.node_view import NodeView
@@ -45,7 +47,8 @@ from mbi.cli.common.units import (
 )
 from mbi.errors import ApiProblem, Unreachable
 from mbi.results import Json
-from mbi.sdk.simulation import SIMULATE_PATH, signature_states, simulation_body
+from mbi.sdk.simulation import signature_states
+from mbi.sdk.transactions import Transaction as SdkTransaction
 
 RECORD_TYPES: Final = {name_of(record_type): record_type for record_type in RECORDS.values()}
 NOTHING: Final = "none"
@@ -266,11 +269,11 @@ def describe_transaction(session: Session, decoded: DecodedTransaction) -> Previ
 
 
 def request_simulation(session: Session, decoded: DecodedTransaction) -> Json:
-    """Ask the node what a transaction would do.
-
-    The signatures and the secrets of hash locks are left out, so that the node cannot use them.
-    """
-    return dict(session.client().post(SIMULATE_PATH, simulation_body(decoded), repeatable=True))
+    """Return the result of :meth:`mbi.Client.simulate` for a transaction."""
+    # The SDK refuses an invalid signature, but `mbi tx decode` must show such a transaction too.
+    blank_signatures = (NO_SIGNATURE,) * len(decoded.transaction.signers)
+    unsigned = encode(replace(decoded.transaction, signatures=blank_signatures))
+    return session.client().simulate(SdkTransaction(unsigned, chain_id=session.view.chain_id.hex()))
 
 
 def failure_text(simulation: Json, operations: Sequence[Operation]) -> str:
@@ -286,6 +289,8 @@ def failure_text(simulation: Json, operations: Sequence[Operation]) -> str:
 def _add_changes(preview: Preview, session: Session, decoded: DecodedTransaction) -> None:
     """Add the values before and after the transaction, or a warning that they are unknown."""
     view = session.view
+    if wrong_secret := view.wrong_secret_text(decoded.transaction):
+        preview.warnings.append(wrong_secret)
     if view.status is None:
         preview.warnings.append(
             f"offline, because {view.offline_reason}: the decimals of assets, current balances "
@@ -299,6 +304,8 @@ def _add_changes(preview: Preview, session: Session, decoded: DecodedTransaction
     preview.add(f"Only the word of node {session.client().url}", unchecked)
     if not view.status["ready"]:
         preview.warnings.append(f"the node may be out of date: {view.status['reason']}")
+    if wrong_secret:
+        return  # If the secret consists of zeros, a simulation would show a delivery.
     try:
         simulation = request_simulation(session, decoded)
     except (ApiProblem, Unreachable) as error:

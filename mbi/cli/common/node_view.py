@@ -19,10 +19,16 @@ from msgspec.structs import replace
 
 from ledger.errors import InvalidName
 from ledger.instruments.assets import CreateAsset
-from ledger.instruments.settlements import AffirmSettlement, CancelSettlement, settlement_id
+from ledger.instruments.settlements import (
+    AffirmSettlement,
+    CancelSettlement,
+    WrongSecret,
+    settlement_id,
+)
 from ledger.json_codec import parse_hex
 from ledger.operation import Operation
 from ledger.records import VALIDITY_WINDOW_MS_MAX
+from ledger.transaction import Transaction
 from ledger.values import (
     DIGEST_BYTES,
     TITLE_SEPARATOR,
@@ -37,6 +43,7 @@ from mbi.sdk.client import Client
 from mbi.sdk.pool import NOT_FOUND
 from mbi.sdk.requests import to_time_ms
 from mbi.sdk.settlements import Terms, verify_terms
+from mbi.sdk.simulation import has_wrong_secret
 
 
 class NodeView:
@@ -187,6 +194,27 @@ class NodeView:
                 f"settlement_closed: the node says that {settlement} has ended or does not exist, "
                 "so nothing was signed",
                 reason="settlement_closed",
+            )
+
+    def wrong_secret_text(self, transaction: Transaction) -> str | None:
+        """Describe the first secret that opens no hash lock in known terms, or return None."""
+        self.expect_terms(transaction.operations, transaction.sender)
+        for number, operation in enumerate(transaction.operations, start=1):
+            if not isinstance(operation, AffirmSettlement):
+                continue
+            terms = self.terms(operation.settlement)
+            if terms and has_wrong_secret(operation, terms):
+                return (
+                    f"{WrongSecret.code}: the secret in operation {number} opens no hash lock of "
+                    f"settlement {operation.settlement.hex()}, so the transaction can never succeed"
+                )
+        return None
+
+    def reject_wrong_secrets(self, transaction: Transaction) -> None:
+        """Raise :class:`OperationFailed` if a secret opens no hash lock in known terms."""
+        if text := self.wrong_secret_text(transaction):
+            raise OperationFailed(
+                f"{text}; this command has signed and submitted nothing", reason=WrongSecret.code
             )
 
     # --- Amounts ----------------------------------------------------------------------------------

@@ -23,6 +23,7 @@ from ledger.instruments.titles import ChargeTitle, RegisterTitle
 from ledger.operation import Operation
 from ledger.values import TITLE_SEPARATOR, Address, format_address, time_text
 from mbi.cli.common.node_view import NodeView
+from mbi.sdk.simulation import has_wrong_secret
 
 
 def summarize(view: NodeView, operation: Operation, actor: Address) -> dict[str, str]:
@@ -63,6 +64,10 @@ def _summarize_settlement(view: NodeView, operation: Operation, actor: Address) 
     match operation, _terms(view, operation):
         case _, None:
             return {"moves": "unknown amounts, because the settlement's terms are unknown"}
+        case AffirmSettlement() as claim, ProposeSettlement() | OrderHold() as claimed if (
+            has_wrong_secret(claim, claimed)
+        ):
+            return {"moves": "nothing, because the secret is wrong"}
         case CancelSettlement(), ProposeSettlement() as terms:
             legs = {
                 f"cancels leg {number}": _movement_text(view, leg)
