@@ -162,6 +162,7 @@ class Client:
             TransactionRejected: The simulation fails with the code in ``reason``, or the reason is
                 ``expiry_close`` because the settlement has less than ten minutes left.
             IdempotencyConflict: A different request has used the transaction's idempotency key.
+            OutcomeUnknown: The transaction may be in a block that the node has pruned.
             Unreachable: The node is not ready, so the claim might wait until the expiry.
             IntegrityViolation: The node reports terms that do not match the settlement's id.
         """

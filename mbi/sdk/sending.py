@@ -337,6 +337,9 @@ class _Batch:
                     yield from check_claims(self._pool, submission.transaction)
                 except TransactionError as error:
                     submission.result = error
+                except OutcomeUnknown as error:
+                    submission.may_take_effect = True
+                    submission.result = yield from self._pruned_result(submission, str(error))
 
     def _submit(self, submissions: Sequence[_Submission]) -> Steps[float]:
         """Submit transactions, and return the pause in seconds before any is submitted again."""
@@ -377,11 +380,7 @@ class _Batch:
             submission.result = yield from self._final_result(submission, outcome)
             self._extend_deadline()
         elif outcome["status"] == "unknown":
-            # The transaction is so old that it could be in a block that the node has pruned.
-            used = yield from queries.used_key_outcome(self._pool, submission.transaction)
-            if used is None:
-                raise OutcomeUnknown(self._last_reason)
-            submission.result = yield from self._final_result(submission, used)
+            submission.result = yield from self._pruned_result(submission, self._last_reason)
         elif code == Expired.code:
             # If the request was already signed again, and the new transaction expired before any
             # node accepted it, the local clock must be wrong. Signing once more would not help.
@@ -394,6 +393,13 @@ class _Batch:
         elif outcome["retry_after_s"] is None and not submission.may_take_effect:
             # The rejection is permanent, and no earlier attempt can still succeed (rule 3).
             submission.result = self._rejection(submission, code)
+
+    def _pruned_result(self, submission: _Submission, reason: str) -> Steps[Result]:
+        """Find the result of a transaction that may be in a pruned block by its idempotency key."""
+        used = yield from queries.used_key_outcome(self._pool, submission.transaction)
+        if used is None:
+            raise OutcomeUnknown(reason)
+        return (yield from self._final_result(submission, used))
 
     def _rejection(self, submission: _Submission, code: str) -> TransactionRejected:
         return TransactionRejected(self._last_reason, code, submission.transaction.id)

@@ -29,7 +29,7 @@ from ledger.operation import Operation
 from ledger.records import VALIDITY_WINDOW_MS_MAX
 from ledger.transaction import NO_SIGNATURE, DecodedTransaction
 from ledger.values import encode, time_text
-from mbi.errors import NotReady, TransactionRejected, UsageError
+from mbi.errors import ApiProblem, NotReady, OutcomeUnknown, TransactionRejected, UsageError
 from mbi.results import Json
 from mbi.sdk import queries
 from mbi.sdk.pool import NodePool
@@ -78,8 +78,7 @@ def _correct_for_secrets(pool: NodePool, transaction: Transaction, simulation: J
     """Make the checks that the node could not make, because it was given blank secrets."""
     decoded = transaction.decoded
     # Blanking a secret changes the transaction's id, so the node could not recognize it.
-    document = yield from pool.get(f"/v1/transactions/{decoded.id.hex()}")
-    if code := SUBMITTED_CODES.get(document["status"]):
+    if code := (yield from _submitted_code(pool, transaction)):
         return _failed(simulation, code, "it has already been submitted")
     # It also changes the request, so the node would take a true repeat for a conflict.
     if used := (yield from queries.used_key_outcome(pool, transaction)):
@@ -95,6 +94,12 @@ def _correct_for_secrets(pool: NodePool, transaction: Transaction, simulation: J
         if not is_blank and has_wrong_secret(claim, terms):
             return _failed(simulation, WrongSecret.code, _MISMATCH, operation_index=index)
     return simulation
+
+
+def _submitted_code(pool: NodePool, transaction: Transaction) -> Steps[str | None]:
+    """Return one of ``SUBMITTED_CODES`` if the node has a transaction, asking only by its id."""
+    document = yield from pool.get(f"/v1/transactions/{transaction.id}")
+    return SUBMITTED_CODES.get(document["status"])
 
 
 def has_wrong_secret(affirmation: AffirmSettlement, terms: Terms) -> bool:
@@ -131,7 +136,14 @@ def check_claims(pool: NodePool, transaction: Transaction) -> Steps[None]:
     used = yield from queries.used_key_outcome(pool, transaction)
     if used and used["status"] != "duplicate":
         raise queries.to_conflict(used)
-    simulation = yield from simulate(pool, transaction)
+    try:
+        simulation = yield from simulate(pool, transaction)
+    except ApiProblem as problem:
+        if problem.problem_code != "pruned":
+            raise
+        if (yield from _submitted_code(pool, transaction)):
+            return  # It is in one of the oldest blocks that the node has kept.
+        raise OutcomeUnknown(str(problem), transaction_ids=[transaction.id]) from problem
     if simulation["code"] in _EARLIER_CODES:
         return  # The secret is already public, and the caller needs the outcome.
     status = yield from pool.get("/v1/status")

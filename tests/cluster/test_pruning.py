@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import secrets
 import shutil
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
@@ -19,14 +20,20 @@ from storage.schema import SPAN_HEIGHTS
 from tests.cluster.api import Api
 from tests.cluster.cluster import Cluster, Node
 from tests.cluster.membership import Membership
+from tests.cluster.sdk.proxy import BATCH, proxy_for
 from tests.cluster.waiting import DEADLINE_S, wait_until
 from tests.unit.mbi.commands import mbi, mbi_json
 
 SETTINGS: Final = {"MBI_STORAGE__RETENTION_S": "900", "MBI_CONSENSUS__MIN_BLOCK_INTERVAL_MS": "0"}
 
 
-def prune_the_history_so_far(cluster: Cluster) -> None:
-    """Move the clock and add blocks, until every node has pruned all that happened before."""
+def prune_the_history_so_far(
+    cluster: Cluster, before_advancing: Callable[[], object] = lambda: None
+) -> None:
+    """Move the clock and add blocks, until every node has pruned all that happened before.
+
+    The transactions of ``before_advancing`` get into the oldest blocks that are kept.
+    """
     first = cluster.nodes[0]
     cluster.wait_converged()
     assert first.api.height() < SPAN_HEIGHTS
@@ -38,6 +45,7 @@ def prune_the_history_so_far(cluster: Cluster) -> None:
 
     # Whole spans are pruned, and only if a later block is older than the retention too.
     add_blocks_until(lambda: first.api.height() > SPAN_HEIGHTS)
+    before_advancing()
     mbi(f"localnet advance --dir {cluster.network.directory} 1h")
     add_blocks_until(lambda: all(node.api.status()["first_height"] for node in cluster.running))
 
@@ -185,6 +193,45 @@ def test_nobody_pays_twice_and_a_wiped_validator_returns_from_a_snapshot(tmp_pat
         # Without another validator, a block needs the vote of the restored one.
         cluster.nodes[-1].terminate()
         assert pay(wiped.entry.http, 1).height > result["height"]
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("user")
+def test_paid_claim_in_a_pruned_block_is_no_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+    with Cluster.build(Path("net").resolve(), validators=1, observers=0) as cluster:
+        cluster.start(**SETTINGS)
+        url = cluster.nodes[0].entry.http
+        monkeypatch.setenv("MBI_NODE", url)
+        monkeypatch.setenv("MBI_KEYS", str(cluster.network.accounts_directory))
+
+        def claim(file: str, options: str = "") -> Transaction:
+            Path("secret").write_bytes(secrets.token_bytes(32))
+            terms = f"--legs 'alice bob {DEV_ASSET} 1' --lock secret --until 1d"
+            (created,) = mbi_json(f"tx op propose_settlement {terms} --from alice --wait")[
+                "created"
+            ]
+            operation = f"affirm_settlement --settlement {created['id']} --secret secret"
+            mbi(f"tx build {operation} {options} --out draft-{file}")
+            mbi(f"tx sign draft-{file} --from bob --yes --out {file}")
+            mbi(f"tx submit {file} --wait")
+            return Transaction.from_json(Path(file).read_text(), chain_id=cluster.network.chain_id)
+
+        plain = claim("plain.json")
+        keyed = claim("keyed.json", "--idempotency-key swap-1")
+        mbi("tx sign draft-keyed.json --from bob --yes --out repeat.json")
+        prune_the_history_so_far(cluster, before_advancing=lambda: claim("retained.json"))
+
+        assert mbi_json("tx submit retained.json")["status"] == "finalized"
+        with proxy_for(url) as proxy, Client(proxy.url, timeout=DEADLINE_S) as client:
+            monkeypatch.setenv("MBI_NODE", proxy.url)
+            assert mbi_json("tx submit plain.json", 4)["error"]["transaction_id"] == plain.id
+            assert mbi_json("tx submit keyed.json")["status"] == "finalized"
+            assert "is a duplicate" in mbi("tx submit repeat.json", 1).err
+            with pytest.raises(OutcomeUnknown, match="pruned") as raised:
+                client.submit(plain)
+            assert raised.value.transaction_ids == (plain.id,)
+            assert client.submit(keyed).id == keyed.id
+            assert proxy.bodies("/v1/transactions") == proxy.bodies(BATCH) == []
 
 
 @pytest.mark.slow
