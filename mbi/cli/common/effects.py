@@ -265,6 +265,7 @@ def describe_transaction(session: Session, decoded: DecodedTransaction) -> Previ
     preview.add("Signers", signature_states(decoded))
     _add_changes(preview, session, decoded)
     preview.warnings += _time_warnings(session, decoded, now_ms)
+    preview.warnings += deadline_warnings(view, transaction)
     return preview
 
 
@@ -386,12 +387,35 @@ def _time_warnings(session: Session, decoded: DecodedTransaction, now_ms: int) -
             f"{lookup}"
         )
     for number, operation in enumerate(transaction.operations, start=1):
-        for name, annotation in field_types(type(operation)).items():
-            time_ms = getattr(operation, name)
-            if base_type(annotation) is not TimeMs or time_ms is None:
-                continue
+        for time_ms in _deadlines_ms(operation):
             lifts_freeze = isinstance(operation, FreezeAccount) and time_ms == 0
             is_plausible = now_ms <= time_ms < PLAUSIBLE_TIMES_MS.stop
             if not is_plausible and not lifts_freeze:
                 when = relative_time_text(time_ms, now_ms)
                 yield f"operation {number} has an implausible time: {when}"
+
+
+def deadline_warnings(view: NodeView, transaction: Transaction) -> Iterator[str]:
+    """Warn of each future deadline that passes before a transaction becomes valid."""
+    opens_ms = view.later_opening_ms(transaction)
+    if opens_ms is None:
+        return
+    waiting_period_ms = range(view.now_ms(), opens_ms)
+    too_early = f"before the transaction becomes valid at {time_text(opens_ms)}"
+    for number, operation in enumerate(transaction.operations, start=1):
+        if isinstance(operation, AffirmSettlement):
+            terms = view.terms(operation.settlement)
+            if terms and terms.until_ms in waiting_period_ms:
+                when = time_text(terms.until_ms)
+                yield f"the settlement of operation {number} expires at {when}, {too_early}"
+        for time_ms in _deadlines_ms(operation):
+            if time_ms in waiting_period_ms:
+                when = time_text(time_ms)
+                yield f"the deadline in operation {number} passes at {when}, {too_early}"
+
+
+def _deadlines_ms(operation: Operation) -> Iterator[TimeMs]:
+    for name, annotation in field_types(type(operation)).items():
+        time_ms = getattr(operation, name)
+        if base_type(annotation) is TimeMs and time_ms is not None:
+            yield time_ms

@@ -146,6 +146,11 @@ class NodeView:
         parameters = self.get("/v1/parameters")
         return int(parameters["validity_window_ms"]) if parameters else VALIDITY_WINDOW_MS_MAX
 
+    def later_opening_ms(self, transaction: Transaction) -> int | None:
+        """Return the time at which a transaction becomes valid, or None if that has passed."""
+        opens_ms = transaction.until_ms - self.window_ms
+        return opens_ms if opens_ms > self.now_ms() else None
+
     # --- The terms of settlements -----------------------------------------------------------------
 
     def expect_terms(self, operations: Iterable[Operation], sender: Address | None = None) -> None:
