@@ -258,7 +258,7 @@ test("an open hash lock waits for its secret, and promises no transfer", async (
   });
   const page = await openPage(`${nodeUrl}/settlement/${settlement}`);
   const text = await waitForText(page, /Waiting for the secret/);
-  assert.match(text, /only if the secret is revealed/);
+  assert.match(text, /only if the settlement is claimed with the secret/);
   assert.doesNotMatch(text, /still to agree/);
   await send(bob, { type: "cancel_settlement", settlement });
   await page.close();

@@ -156,11 +156,16 @@ def later_effects(view: NodeView, operation: Operation, actor: Address) -> dict[
 
 
 def _delivery_text(terms: ProposeSettlement) -> str:
-    condition = "the secret is revealed" if terms.lock else "all givers and witnesses have affirmed"
     until = time_text(terms.until_ms)
+    if terms.lock:
+        condition = f"the settlement is claimed with the secret by {until}"
+    else:
+        condition = (
+            f"all givers and witnesses have affirmed by {until}; delivery follows as soon as that "
+            "condition is met, possibly in this transaction"
+        )
     return (
-        f"the legs are delivered only if {condition} by {until}; delivery follows as soon as that "
-        "condition is met, possibly in this transaction; before that, a cancellation, a freeze, an "
+        f"the legs are delivered only if {condition}; before that, a cancellation, a freeze, an "
         "asset's issuer or a caveat can still prevent the delivery"
     )
 

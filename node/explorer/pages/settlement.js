@@ -112,7 +112,9 @@ function describeExchange(settlement) {
       lead: "All locked assets were returned to their owners.",
     };
   const progress = `${settlement.waiting.length} of ${approvers(settlement).length} still to agree`;
-  const condition = settlement.lock ? "the secret is revealed" : "every giver and witness agrees";
+  const condition = settlement.lock
+    ? "the settlement is claimed with the secret"
+    : "every giver and witness agrees";
   return {
     status: settlement.lock ? "Waiting for the secret" : progress,
     lead:

@@ -368,6 +368,8 @@ def test_the_preview_promises_neither_a_delivery_nor_a_release_at_the_expiry(
     terms = propose_settlement(chain.until(), payment, witnesses=witnesses, lock=lock)
     effects = later_effects(Session().view, terms, address("alice"))
     assert re.search("only if .*cancellation.*freeze.*issuer.*caveat", effects["delivery"])
+    assert ("is claimed with the secret" in effects["delivery"]) == (lock is not None)
+    assert ("as soon as" in effects["delivery"]) == (lock is None)
     assert "until delivery or cancellation, even after the expiry" in effects["locked"]
 
 
