@@ -22,26 +22,33 @@ import msgspec
 
 from consensus.messages import Certificate
 from ledger.block import Block
+from ledger.crypto import sha256
 from ledger.errors import LedgerError
 from ledger.genesis import Genesis, chain_id, parse_genesis
 from ledger.idempotency import IdempotencyDuplicate
-from ledger.json_codec import record_to_json, to_json, transaction_to_json
-from ledger.records import Asset, Parameters
+from ledger.json_codec import from_json, record_to_json, to_json, transaction_to_json
+from ledger.records import REGISTER_CLASSES, Asset, Holding, Parameters
 from ledger.registry import RECORDS
 from ledger.transaction import Receipt, Transaction, decode_transaction, proven_accounts
 from ledger.values import (
+    ADDRESS_BYTES,
     DECODING_ERRORS,
+    TITLE_SEPARATOR,
+    Address,
     Digest,
     Epoch,
     Wire,
     encode,
     format_address,
+    parse_address,
     time_text,
+    validate_asset_id,
 )
 from mbi.check_proof import ProofRejected, check_proof, record_status, state_verdict
 from mbi.cli.common.attribution import attribution_note, label_sender
 from mbi.cli.common.base import (
     ASSET_DECIMALS_OPTION,
+    KEY_OPTIONS,
     PATH,
     TIMEOUT_OPTION,
     LocalCommand,
@@ -52,6 +59,7 @@ from mbi.cli.common.base import (
 )
 from mbi.cli.common.effects import describe_fields
 from mbi.cli.common.node_view import OfflineView
+from mbi.cli.common.output import quote
 from mbi.cli.common.staleness import ALLOW_STALE_OPTION, require_current, warn_if_stale
 from mbi.cli.operator.homes import read_genesis_file
 from mbi.errors import ApiProblem, ExitCode, IntegrityViolation, UsageError
@@ -66,7 +74,7 @@ PROOF_BYTES_MAX: Final = 64 * 1024 * 1024
 change of the validator set. With 100 validators, each change adds 14 KB, so this limit allows more
 than 4,000 changes."""
 FILE_NAME_DIGITS: Final = 16
-"""Number of hex digits of the transaction id or state key in a proof's default file name."""
+"""Number of hex digits in a proof's default file name."""
 UNREAD_STATE_WARNING: Final = (
     "the node's state was not checked; to check it, stop the node and verify its home directory"
 )
@@ -75,6 +83,11 @@ UNCERTIFIED_STATE_WARNING: Final = (
     "blocks, so those results and the state could be forged. Compare state_root with that of the "
     "same block on a node that you trust"
 )
+BALANCE_NOTE: Final = (
+    "a balance leaves out amounts that are locked in settlements or by court orders, and this "
+    "proof shows no freeze, pause, charge or caveat"
+)
+TITLE_NOTE: Final = "a title's amount counts shares, whose total this proof does not show"
 PRUNED_ATTEMPTS_MAX: Final = 5
 """Maximum attempts of an audit over HTTP. A running node may prune a block before the audit has
 downloaded it, and the audit then starts again."""
@@ -172,8 +185,10 @@ def verify(
     session.output.fields(summary)
 
 
-@audit.command(params=[ALLOW_STALE_OPTION])
+@audit.command(params=[ALLOW_STALE_OPTION, *KEY_OPTIONS])
 @click.argument("transaction_id", metavar="[ID]", required=False)
+@click.option("--account", metavar="NAME_OR_ADDRESS", help="Prove this account's balance instead.")
+@click.option("--asset", metavar="ID", help="The asset or title of that balance.")
 @click.option(
     "--key",
     metavar="HEX",
@@ -184,42 +199,76 @@ def verify(
     is_flag=True,
     help="Extend the proof to the latest block, so that it can be checked against any checkpoint.",
 )
-@click.option("--out", type=PATH, help="New output file.  [default: named after the id or key]")
+@click.option("--out", type=PATH, help="New output file.  [default: 16 hex digits and .proof]")
 def proof(
-    session: Session, transaction_id: str | None, key: str | None, latest: bool, out: Path | None
+    session: Session,
+    transaction_id: str | None,
+    account: str | None,
+    asset: str | None,
+    key: str | None,
+    latest: bool,
+    out: Path | None,
 ) -> None:
-    r"""Download a proof of a transaction or a state value.
+    r"""Download a proof of a transaction, a balance or a state value.
 
-    The file proves the outcome of the transaction with the given ID, or the current value of a
-    state key. Anyone with the genesis file can verify it offline with `mbi audit check`. For a very
-    recent result, the command waits until the validators have signed a later block that includes
-    the result's hash.
+    The file proves the outcome of the transaction with the given ID, an account's current balance,
+    or the current value of a state key. Anyone with the genesis file can verify it offline with
+    `mbi audit check`. For a very recent result, the command waits until the validators have signed
+    a later block that includes the result's hash.
 
     \b
     Examples:
       mbi audit proof 5b0c... --out payment.proof
+      mbi audit proof --account bob --asset issuer/MYR --out balance.proof
       mbi audit proof --key 03... --out asset.proof
     """
-    if (transaction_id is None) == (key is None):
-        raise UsageError("specify either a transaction id or a state key with --key")
-    if key is not None and latest:
+    subjects = [value for value in (transaction_id, account, key) if value is not None]
+    if len(subjects) != 1 or (account is None) != (asset is None):
+        raise UsageError(
+            "specify either a transaction id, a balance with --account and --asset, "
+            "or a state key with --key"
+        )
+    if transaction_id is None and latest:
         raise UsageError(
             "--latest applies only to transactions; a state proof always uses the latest block"
         )
-    if key is None:
+    if transaction_id is not None:
         warn_if_stale(session)
     else:
         require_current(session)
     client = session.client()
-    subject = transaction_id or str(key)
+    subject = file_stem = subjects[0]
+    if account is not None and asset is not None:
+        balance_key = _require_balance_key(session, account, asset)
+        subject = balance_key.hex()
+        file_stem = sha256(balance_key).hex()  # An account's keys differ only at their ends.
     collection = "state" if transaction_id is None else "transactions"
     with session.output.busy("waiting for a block that certifies the result"):
         data = client.download(
             f"/v1/{collection}/{path_segment(subject)}/proof", until="latest" if latest else None
         )
-    path = out or Path(f"{subject[:FILE_NAME_DIGITS]}.proof")
+    path = out or Path(f"{file_stem[:FILE_NAME_DIGITS]}.proof")
     create_file(path, data)
     session.output.result({"file": str(path), "bytes": len(data)})
+
+
+def _require_balance_key(session: Session, account: str, asset_id: str) -> bytes:
+    """Return the state key of a balance that can exist.
+
+    A mistyped account or asset would give a valid proof that there is no balance.
+    """
+    address = parse_address(session.resolve_address(account))
+    validate_asset_id(asset_id)
+    # These requests fail if the account or the asset is unknown.
+    session.client().get(f"/v1/accounts/{format_address(address)}")
+    response = session.client().get(f"/v1/assets/{path_segment(asset_id)}")
+    asset = from_json(Asset, response["asset"])
+    if asset.asset_class in REGISTER_CLASSES and not asset.is_title:
+        raise UsageError(
+            f"{asset_id} is a register, which has no balances; "
+            f"name one of its titles, as in {asset_id}{TITLE_SEPARATOR}REFERENCE"
+        )
+    return Holding.key(address, asset_id)
 
 
 @audit.command(params=[ASSET_DECIMALS_OPTION], cls=LocalCommand)
@@ -234,7 +283,7 @@ def check(session: Session, file: Path, genesis: Path, checkpoints: tuple[str, .
     duplicate, or that the record was absent or no longer in force, the exit code is 1. This covers
     a revoked or expired attestation, an ended licence, a removed title, and a cancelled or expired
     settlement or court order. A transaction that only gave up an idempotency key exits with code 0,
-    but has paid nothing.
+    but has paid nothing. A balance that fell to 0 exits with code 0, and an absent one with code 1.
 
     A proof shows a record as of one block, and nothing that happened afterwards. If the record was
     in force then, but its deadline has since passed by the local clock, the status is "outdated"
@@ -289,12 +338,29 @@ def check(session: Session, file: Path, genesis: Path, checkpoints: tuple[str, .
     elif (hold := (facts["record"] or {}).get("hold")) and not hold["is_joint"]:
         named = facts["record"]["agencies"][1]
         summary["note"] = f"{named} is only named to confirm this order, and had not signed it"
+    elif facts["key"].startswith(Holding.prefix.hex()):
+        summary |= _describe_balance(bytes.fromhex(facts["key"]), is_absent=is_absent)
     summary["time"] = time_text(summary.pop("time_ms"))
     session.output.fields(summary)
     for name, values in contents.items():
         session.output.fields(values, name.capitalize())
     if not is_accepted:
         raise click.exceptions.Exit(ExitCode.FAILED)
+
+
+def _describe_balance(key: bytes, *, is_absent: bool) -> Json:
+    """Say what the proof of a balance leaves out, and spell out the key of an absent balance."""
+    parts = key.removeprefix(Holding.prefix)
+    if len(parts) <= ADDRESS_BYTES:
+        return {"note": "this key is too short to name an account and an asset"}
+    # The proof's author can choose any bytes, such as letters that only look like those of a real
+    # asset. Real ids are ASCII.
+    asset_id = parts[ADDRESS_BYTES:].decode("ascii", errors="backslashreplace")
+    note = f"{BALANCE_NOTE}; {TITLE_NOTE}" if TITLE_SEPARATOR in asset_id else BALANCE_NOTE
+    if not is_absent:
+        return {"note": note}
+    account = format_address(Address(parts[:ADDRESS_BYTES]))
+    return {"account": account, "asset": quote(asset_id), "note": note}
 
 
 def _describe_contents(session: Session, genesis: Genesis, facts: Json) -> dict[str, Json]:
