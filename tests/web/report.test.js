@@ -74,3 +74,10 @@ test("a report with unsent transactions withholds the latency, and draws none", 
   assert.deepEqual(pageErrors, []);
   await report.close();
 });
+
+test("the report gives its verdict where scripts are blocked", async () => {
+  const page = await openPage(reportUrl, { javaScriptEnabled: false });
+  const text = await page.locator("body").innerText();
+  assert.match(text, /^Verdict: interrupted: the run .*\nThe figures need JavaScript\.$/);
+  await page.close();
+});
