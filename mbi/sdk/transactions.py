@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import json
 import secrets
 from collections.abc import Iterable, Sequence
@@ -16,6 +17,7 @@ from ledger.json_codec import load_json, operation_to_json
 from ledger.operation import Operation
 from ledger.transaction import NO_SIGNATURE, decode_transaction, sign_transaction
 from ledger.values import (
+    SIGNATURE_BYTES,
     Digest,
     PublicKey,
     Signature,
@@ -149,7 +151,8 @@ class Transaction:
         """Return a copy with one more signature.
 
         Raises:
-            UsageError: The key is not one of the transaction's signers.
+            UsageError: The key is not one of the transaction's signers, or its method ``sign``
+                does not return 64 bytes.
         """
         body = self.decoded.transaction
         if signer.public_key not in body.signers:
@@ -160,7 +163,7 @@ class Transaction:
         signatures = list(body.signatures)
         index = body.signers.index(PublicKey(signer.public_key))
         message_to_sign = self.decoded.preimage
-        signatures[index] = Signature(signer.sign(message_to_sign))
+        signatures[index] = _require_signature(signer.sign(message_to_sign))
         wire = encode(replace(body, signatures=tuple(signatures)))
         return type(self)(wire, chain_id=self.chain_id)
 
@@ -203,3 +206,18 @@ class Transaction:
 
     def __repr__(self) -> str:
         return f"Transaction(id={self.id}, sender={self.sender})"
+
+
+def _require_signature(result: object) -> Signature:
+    """Return the result of an application's signer as a signature, or raise :class:`UsageError`."""
+    if isinstance(result, bytes | bytearray | memoryview):
+        signature = bytes(result)
+        if len(signature) == SIGNATURE_BYTES:
+            return Signature(signature)
+        found = f"{len(signature)} bytes"
+    elif inspect.iscoroutine(result):
+        result.close()  # Otherwise Python warns that it was never awaited.
+        found = "a coroutine; it cannot be `async def`"
+    else:
+        found = type(result).__name__
+    raise UsageError(f"a signer's method sign must return {SIGNATURE_BYTES} bytes, got {found}")
