@@ -67,7 +67,7 @@ _DECIMAL = re.compile(r"0|[1-9][0-9]{0,19}", re.ASCII)
 _INTEGER_DIGITS_MAX: Final = 20
 """The number of digits of 2^64 - 1. Longer numbers are rejected because they are slow to parse."""
 
-_AMOUNT_UNIT: Final = 'in minor units (with two decimals, 12.50 is "1250")'
+_MINOR_UNITS: Final = 'minor units (with two decimals, 12.50 is "1250")'
 
 SAFE_INTEGER_MAX: Final = 2**53 - 1
 """The largest integer that all JSON parsers read exactly."""
@@ -221,7 +221,10 @@ def _build_object(members: list[tuple[str, Any]]) -> dict[str, Any]:
 
 
 def _reject_non_integer(text: str) -> NoReturn:
-    raise InvalidField(f"$: expected integers only, got the number {text[:32]}")
+    raise InvalidField(
+        f"$: expected integers only, got the number {text[:32]}; "
+        f"an amount is a string of {_MINOR_UNITS}"
+    )
 
 
 def _parse_integer(text: str) -> int:
@@ -343,7 +346,7 @@ def codec_for(annotation: Any) -> Codec:
     if annotation is Address:
         return _ADDRESS_CODEC
     if annotation in (Amount, Nonce):
-        return _decimal_codec(limits, _AMOUNT_UNIT if annotation is Amount else "")
+        return _decimal_codec(limits, f"in {_MINOR_UNITS}" if annotation is Amount else "")
     if annotation in (int, TimeMs):
         return _integer_codec(limits)
     if isinstance(annotation, NewType):
@@ -360,7 +363,7 @@ def codec_for(annotation: Any) -> Codec:
     if annotation is bool:
         return _passthrough_codec(bool, "true or false")
     if annotation is str:
-        return _sized_codec(str, "text of {} to {} characters", limits)
+        return _sized_codec(str, "text", "characters", limits)
     if issubclass(annotation, IntEnum):
         return _enum_codec(annotation)
     return _struct_codec(annotation)
@@ -418,11 +421,16 @@ def _integer_codec(limits: Meta) -> Codec:
     return _passthrough_codec(int, description, lambda value: minimum <= value <= maximum)
 
 
-def _sized_codec(json_type: type, description_template: str, limits: Meta) -> Codec:
+def _sized_codec(json_type: type, noun: str, unit: str, limits: Meta) -> Codec:
     """Return a codec that checks the length of a string or list."""
     minimum = limits.min_length or 0
     maximum = limits.max_length or UINT64_MAX
-    description = description_template.format(minimum, maximum)
+    if limits.max_length:
+        description = f"{noun} of {minimum} to {maximum} {unit}"
+    elif minimum:
+        description = f"{noun} of {minimum} or more {unit}"
+    else:
+        description = noun
     return _passthrough_codec(
         json_type, description, lambda value: minimum <= len(value) <= maximum
     )
@@ -444,7 +452,7 @@ def _enum_codec(enum: type[IntEnum]) -> Codec:
 
 
 def _list_codec(item_codec: Codec, limits: Meta) -> Codec:
-    length_codec = _sized_codec(list, "a list of {} to {} items", limits)
+    length_codec = _sized_codec(list, "a list", "items", limits)
 
     def write(items: tuple[Any, ...]) -> list[Any]:
         return [item_codec.write(item) for item in items]

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
-from typing import Any
+from typing import Annotated, Any
 
 import pytest
+from msgspec import Meta
 from msgspec.structs import replace
 
 from ledger.errors import InvalidField, TooLarge
@@ -183,3 +184,23 @@ def test_help_and_error_messages_use_the_same_description() -> None:
             with pytest.raises(InvalidField) as rejection:
                 codec.read(object(), "$")
             assert str(rejection.value) == f"$: expected {codec.description}, got object"
+
+
+@pytest.mark.parametrize(
+    ("annotation", "expected"),
+    [
+        (str | None, "text"),
+        (tuple[str, ...], "a list"),
+        (Annotated[tuple[str, ...], Meta(min_length=1)], "a list of 1 or more items"),
+    ],
+)
+def test_an_error_names_only_the_bounds_that_a_type_has(annotation: Any, expected: str) -> None:
+    with pytest.raises(InvalidField, match=f"expected {expected}, got"):
+        codec_for(annotation).read(17, "$")
+
+
+def test_the_error_for_a_fraction_explains_amounts() -> None:
+    with pytest.raises(
+        InvalidField, match=r'integers only.*string of minor units.*12.50 is "1250"'
+    ):
+        load_json(b'{"amount": 12.50}', 100)
