@@ -67,7 +67,7 @@ def _summarize_settlement(view: NodeView, operation: Operation, actor: Address) 
         case AffirmSettlement() as claim, ProposeSettlement() | OrderHold() as claimed if (
             has_wrong_secret(claim, claimed)
         ):
-            return {"moves": "nothing, because the secret is wrong"}
+            return {"moves": "nothing: the secret is wrong, so the whole transaction fails"}
         case CancelSettlement(), ProposeSettlement() as terms:
             legs = {
                 f"cancels leg {number}": _movement_text(view, leg)

@@ -76,7 +76,7 @@ _BOOLEAN_WORDS: Final = {"yes": "true", "no": "false"}
 _HEX_32_BYTES: Final = re.compile(r"[0-9a-fA-F]{64}")
 _MINOR_UNITS: Final = re.compile(r"([0-9]{1,19})minor")
 _PREIMAGE_BYTES: Final = 32
-"""Length of the secret of a hash lock, which delays a settlement until the secret is revealed."""
+"""Length of the secret of a hash lock, which delays a settlement until it is claimed."""
 
 Structure = TypeVar("Structure", bound=Wire)
 
