@@ -74,6 +74,7 @@ from mbi.localnet.network import (
     require_homes,
     require_listed_http_hosts,
     require_listed_http_ports,
+    sole_validator_warning,
 )
 from mbi.sdk.client import Client
 from mbi.sdk.keys import DEV_DIRECTORY_PREFIX, Key
@@ -162,8 +163,8 @@ def localnet() -> None:
 
     The validators are split evenly between two chambers, government and commercial. Finalizing a
     block takes the votes of more than two thirds of all validators and of at least half of each
-    chamber. In production, give each chamber an odd number of validators, so that even a fully
-    malicious chamber cannot fork the chain.
+    chamber. In production, make the size of each chamber an odd number, at least three, so that
+    even a fully malicious chamber cannot fork the chain.
     """
 
 
@@ -211,6 +212,8 @@ def init(
         session.output.note(
             f"start it with: {command_line('localnet', 'start', '--dir', directory)}"
         )
+    if warning := sole_validator_warning(*chamber_sizes(nodes)):
+        session.output.warn(warning)
     if advice := chamber_size_advice(*chamber_sizes(nodes)):
         session.output.note(advice)
 

@@ -272,8 +272,25 @@ def chamber_size_advice(government: int, commercial: int) -> str | None:
     if not even:
         return None
     return (
-        f"in production, give each chamber an odd number of validators ({', '.join(even)}), "
-        "so that even a fully malicious chamber cannot fork the chain"
+        "in production, make the size of each chamber an odd number, at least three "
+        f"({', '.join(even)}), so that even a fully malicious chamber cannot fork the chain"
+    )
+
+
+def sole_validator_warning(government: int, commercial: int) -> str | None:
+    """Return a warning if a set could spare any validator except a chamber's only one.
+
+    A quorum includes at least half of each chamber (protocol section 8.1). A set of fewer than four
+    can spare no validator, whatever its chambers, so the result is None for it.
+    """
+    total = government + commercial
+    can_spare_one = quorum_size(total) < total
+    if not can_spare_one or 1 not in (government, commercial):
+        return None
+    name = "government" if government == 1 else "commercial"
+    return (
+        f"the {name} chamber has only one validator, so the network stops while that validator is "
+        "down, and permanently if it loses its disk; two validators in that chamber avoid this"
     )
 
 

@@ -31,7 +31,7 @@ from mbi.cli.operator.genesis_preview import (
     describe_keys,
     describe_validator,
 )
-from mbi.localnet.network import chamber_size_advice, describe_quorum
+from mbi.localnet.network import chamber_size_advice, describe_quorum, sole_validator_warning
 from mbi.results import Json
 from mbi.sdk.client import Client
 
@@ -161,6 +161,8 @@ def _add_validators(
     preview.add("Validator set", _compare(_describe_set(current), _describe_set(proposed)))
     if before == after:
         preview.warnings.append("the proposed validator set is the same as the current one")
+    if warning := sole_validator_warning(*chamber_sizes(proposed)):
+        preview.warnings.append(warning)
     if advice := chamber_size_advice(*chamber_sizes(proposed)):
         preview.warnings.append(advice)
 

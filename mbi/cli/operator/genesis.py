@@ -58,9 +58,10 @@ def genesis() -> None:
     others. Each then builds the genesis with `mbi genesis new`, and checks over another channel,
     such as by phone, that the others got the same chain id.
 
-    In production, give the government and commercial chambers an odd number of validators each. A
-    quorum needs at least half of each chamber, and with an odd size that is a strict majority. If
-    one chamber is honest, the other then cannot fork the chain, even if it is fully malicious.
+    In production, make the size of each chamber, government and commercial, an odd number, at least
+    three. A quorum needs at least half of each chamber, and with an odd size that is a strict
+    majority. If one chamber is honest, the other then cannot fork the chain, even if it is fully
+    malicious.
     """
 
 

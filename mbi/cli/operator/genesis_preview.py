@@ -23,7 +23,7 @@ from ledger.validators import Chamber, Validator
 from ledger.values import TIME_MS_MAX, Amount, format_address, time_text
 from mbi.cli.common.confirm import Preview, fingerprint
 from mbi.cli.common.units import asset_of, is_structure
-from mbi.localnet.network import chamber_size_advice, describe_quorum
+from mbi.localnet.network import chamber_size_advice, describe_quorum, sole_validator_warning
 
 RECORDS_SHOWN_MAX: Final = 100
 """Default limit on the further records of each kind that are shown. A genesis that was exported
@@ -206,6 +206,8 @@ def _warnings(genesis: Genesis, organisations: list[Organisation]) -> list[str]:
             f"with fewer than {VALIDATORS_MIN} validators, the network stops if one of them fails, "
             "and a validator that loses its disk cannot recover"
         )
+    if warning := sole_validator_warning(*chamber_sizes(genesis.validators)):
+        warnings.append(warning)
     if advice := chamber_size_advice(*chamber_sizes(genesis.validators)):
         warnings.append(advice)
     if genesis.time_ms > time.time_ns() // 1_000_000:

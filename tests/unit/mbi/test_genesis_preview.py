@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 
+import pytest
 from msgspec.structs import replace
 
 from ledger.genesis import Genesis
@@ -14,6 +15,7 @@ from ledger.values import Address, Amount, Digest, TimeMs
 from mbi.cli.operator.genesis_preview import preview_genesis
 from mbi.localnet.genesis import KeySource, dev_genesis
 from mbi.localnet.network import plan_nodes
+from tests.unit.mbi.commands import mbi
 
 MYR = "issuer/MYR"
 
@@ -55,3 +57,16 @@ def test_no_amount_is_shown_as_bare_minor_units() -> None:
 
 def test_a_limit_for_an_asset_that_does_not_exist_yet_names_its_unit() -> None:
     assert '"202 minor units"' in text_of(genesis_with_limits_and_legs("issuer/LATER"))
+
+
+@pytest.mark.usefixtures("user")
+@pytest.mark.parametrize(
+    ("validators", "government", "chambers"),
+    [(4, 1, ["government"]), (5, 4, ["commercial"]), (4, 2, []), (3, 1, [])],
+)
+def test_warning_about_a_chamber_of_one(
+    validators: int, government: int, chambers: list[str]
+) -> None:
+    init = f"localnet init --dir net --validators {validators} --government {government}"
+    for line in (init, "genesis verify net/genesis.json"):
+        assert re.findall(r"warning: the (\w+) chamber has only one", mbi(line).err) == chambers
