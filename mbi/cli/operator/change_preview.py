@@ -13,12 +13,15 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
+from ledger.errors import AdminLockout
 from ledger.instruments.governance import (
     PROTOCOL_VERSION,
     Change,
     SetOrganisation,
     SetParameters,
+    SetTooSmall,
     SetValidators,
+    validate_next_sizes,
 )
 from ledger.json_codec import from_json, to_json
 from ledger.records import Account, AccountStatus
@@ -165,6 +168,10 @@ def _add_validators(
         preview.warnings.append(warning)
     if advice := chamber_size_advice(*chamber_sizes(proposed)):
         preview.warnings.append(advice)
+    try:
+        validate_next_sizes(current, proposed)
+    except SetTooSmall as error:
+        preview.warnings.append(f"this change would fail with {error.code}: {error}")
 
 
 def _describe_set(validators: Sequence[Validator]) -> dict[str, object]:
@@ -188,6 +195,13 @@ def _add_organisation(preview: Preview, client: Client, change: SetOrganisation)
     # - If the account is frozen and the organisation will have any powers, the freeze is lifted.
     detail: Json = client.get(f"/v1/accounts/{admin}")
     account = from_json(Account, detail["account"])
+    if account.organisation != change.organisation:
+        sponsor: Json = client.get(f"/v1/organisations/{account.organisation}")
+        if sponsor["admin"] == admin:
+            preview.warnings.append(
+                f"this change would fail with {AdminLockout.code}: {admin} is the admin account "
+                f"of {account.organisation}"
+            )
     freeze_text = f"until {time_text(account.frozen_until_ms)}" if detail["is_frozen"] else "no"
     preview.add(
         f"Admin account {admin}",
