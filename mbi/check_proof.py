@@ -117,6 +117,11 @@ ClaimResult = tuple[dict[str, Any], bytes, bytes]
 class ProofRejected(Exception):
     """The proof is invalid. The message starts with a failure code from protocol section 10.4."""
 
+    @property
+    def code(self) -> str:
+        """The failure code, such as ``light_damaged_proof``."""
+        return str(self).partition(":")[0]
+
 
 def require(condition: bool, code: str, reason: str) -> None:
     """Raise :class:`ProofRejected` unless a condition holds.

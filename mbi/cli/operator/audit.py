@@ -83,6 +83,11 @@ UNCERTIFIED_STATE_WARNING: Final = (
     "blocks, so those results and the state could be forged. Compare state_root with that of the "
     "same block on a node that you trust"
 )
+CHECKPOINT_ADVICE: Final = (
+    "keep the checkpoint, and ask for a new proof from an up-to-date node, for a transaction with "
+    "`mbi audit proof ID --latest`; if that fails too, the proof is forged or the checkpoint is "
+    "wrong"
+)
 BALANCE_NOTE: Final = (
     "a balance leaves out amounts that are locked in settlements or by court orders, and this "
     "proof shows no freeze, pause, charge or caveat"
@@ -299,7 +304,13 @@ def check(session: Session, file: Path, genesis: Path, checkpoints: tuple[str, .
     data = read_file(file, PROOF_BYTES_MAX)
     trusted_hashes = parse_checkpoints(checkpoints)
     trusted_genesis = read_genesis_file(genesis)
-    facts = verify_proof(data, trusted_genesis, trusted_hashes)
+    try:
+        facts = verify_proof(data, trusted_genesis, trusted_hashes)
+    except IntegrityViolation as error:
+        cause = error.__cause__
+        if isinstance(cause, ProofRejected) and cause.code == "light_checkpoint_mismatch":
+            raise IntegrityViolation(f"{error}; {CHECKPOINT_ADVICE}") from error
+        raise
     contents = _describe_contents(session, trusted_genesis, facts)
     kind = status = None
     if facts.get("record"):

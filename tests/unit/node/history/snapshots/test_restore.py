@@ -357,6 +357,7 @@ def test_restore_needs_a_checkpoint_from_after_the_last_set_change(
     for wrong in (f"2:{ZERO_DIGEST.hex()}", f"3:{ZERO_DIGEST.hex()}"):
         error = mbi_json(f"{command} --trust-validator-changes --checkpoint {wrong}", 5)["error"]
         assert "light_checkpoint_mismatch" in error["detail"]
+        assert "--latest" not in error["detail"]
         assert "check your genesis and checkpoints" in error["detail"]
     assert names_in(home) == {"genesis.json"}
 
