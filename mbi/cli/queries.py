@@ -173,7 +173,10 @@ def block_list(session: Session, limit: int | None) -> None:
 
 @click.command(cls=MbiCommand)
 def validators(session: Session) -> None:
-    """List the current validators, and whether the node is connected to each."""
+    """List the current validators, and whether the node is connected to each.
+
+    An observer also counts as connected the validators that it reaches through its peers.
+    """
     warn_if_stale(session)
     consensus = session.client().get("/v1/consensus")
     session.output.result(consensus, text=f"epoch {consensus['epoch']}")

@@ -298,7 +298,8 @@ def remove(session: Session, file: Path, name: str) -> None:
     if member_data.validators != before.validators:
         propose = _propose_command(file, node_url="URL")
         session.output.note(
-            f"the node remains a validator until this change is approved: {propose}"
+            "if it is still in the validator set, the node remains a validator until this change "
+            f"is approved: {propose}"
         )
 
 

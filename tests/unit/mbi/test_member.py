@@ -152,6 +152,12 @@ def test_peers_come_from_the_member_files_and_change_only_after_confirmation() -
     assert not Path("b/members/aa.toml").exists()
 
 
+def test_remove_does_not_assume_that_a_node_is_still_a_validator() -> None:
+    mbi("member add b.toml watcher --observer --home watcher")
+    assert "validator set" not in mbi("member remove b.toml watcher").err
+    assert "\nif it is still in the validator set, " in mbi("member remove b.toml bb-1").err
+
+
 def test_suggested_commands_name_their_network() -> None:
     own_port = load_config(Path("a"), {}).http.port
     assert f"--node http://127.0.0.1:{own_port}" in mbi("member rotate a.toml --home a").err
