@@ -337,7 +337,7 @@ class _Batch:
                     yield from check_claims(self._pool, submission.transaction)
                 except TransactionError as error:
                     submission.result = error
-                except OutcomeUnknown as error:
+                except OutcomeUnknown as error:  # The claim may be in a pruned block.
                     submission.may_take_effect = True
                     submission.result = yield from self._pruned_result(submission, str(error))
 

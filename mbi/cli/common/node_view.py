@@ -219,7 +219,7 @@ class NodeView:
         """Raise :class:`OperationFailed` if a secret opens no hash lock in known terms."""
         if text := self.wrong_secret_text(transaction):
             raise OperationFailed(
-                f"{text}; this command has signed and submitted nothing", reason=WrongSecret.code
+                f"{text}; this command did not sign or submit it", reason=WrongSecret.code
             )
 
     # --- Amounts ----------------------------------------------------------------------------------

@@ -246,7 +246,8 @@ def proof(
     if account is not None and asset is not None:
         balance_key = _require_balance_key(session, account, asset)
         subject = balance_key.hex()
-        file_stem = sha256(balance_key).hex()  # An account's keys differ only at their ends.
+        # The state keys of an account's balances all start with the same bytes.
+        file_stem = sha256(balance_key).hex()
     collection = "state" if transaction_id is None else "transactions"
     with session.output.busy("waiting for a block that certifies the result"):
         data = client.download(
