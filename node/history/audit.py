@@ -22,6 +22,7 @@ running node (``mbi audit verify URL``).
 
 from __future__ import annotations
 
+import struct
 from bisect import bisect_right
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
@@ -49,28 +50,52 @@ from ledger.execution import BlockExecution, BlockOutcome, execute_genesis
 from ledger.genesis import Genesis, chain_id, genesis_block
 from ledger.merkle import History, dense_root, history_leaf, history_path
 from ledger.state import State
-from ledger.transaction import DecodedTransaction, decode_transaction, receipt_leaf
+from ledger.transaction import (
+    DecodedTransaction,
+    Receipt,
+    decode_transaction,
+    receipt_leaf,
+    wire_hash,
+)
 from ledger.validators import Validator, ValidatorSet, VoteKind
-from ledger.values import ZERO_DIGEST, Digest, Epoch, Height, StrictDecoder, Wire, encode
+from ledger.values import (
+    DECODING_ERRORS,
+    ZERO_DIGEST,
+    Digest,
+    Epoch,
+    Height,
+    StrictDecoder,
+    Wire,
+    encode,
+)
 from node.errors import NodeError
 from node.home.directory import DATA, read_genesis
 from node.sync.fetches import BadResponse, decode_and_match
-from storage.chain import ChainStore, put_chunk_digests, put_receipts
+from storage.chain import ChainStore, is_permanent, put_block, put_chunk_digests, put_receipts
+from storage.errors import HistoryPruned
 from storage.idempotency import verify_idempotency_keys
 from storage.kv import HIGHEST_KEY, LOWEST_KEY, KeyValueStore, MemoryBatch, MemoryStore, prefix_end
 from storage.leveldb import LevelDBStore
 from storage.schema import (
+    CERTIFICATES,
+    CHUNK_DIGESTS,
     EXECUTED,
+    HEAD_KEY,
     HISTORY_PAGE_PREFIX,
     LOCKED_PREFIX,
+    RECEIPTS,
     RELATION_PREFIX,
     STATE,
     SUPPLY_PREFIX,
     ExecutedBlock,
+    decode_height,
     encode_height,
 )
 from storage.signer import read_identity
 from storage.state import StateStore, put_state
+
+_RESULT_TABLES: Final = (EXECUTED, CERTIFICATES, RECEIPTS, CHUNK_DIGESTS)
+"""The tables that have records only for executed blocks, under keys that start with the height."""
 
 _decode_certificate = StrictDecoder(Certificate, PARENT_CERTIFICATE_BYTES_MAX).decode
 
@@ -91,14 +116,20 @@ class Report:
     replayed: bool = True
     """Whether the transactions were executed again, which needs the complete history."""
     height: int = 0
-    """The height of the last block."""
+    """The height of the last verified block."""
     head: str = ""
-    """The hash of the last block, in hex."""
+    """The hash of that block, in hex."""
+    time_ms: int = 0
+    """The time of that block. An audit cannot tell whether the network has later blocks."""
+    skipped_blocks: int = 0
+    """The number of blocks above ``height`` in a pruned database. No finalization covers them."""
     state_root: str = ""
-    """The state root after the last block, in hex. It is empty if it was not computed."""
+    """The root of the stored or replayed records, in hex. It is empty if there were neither."""
+    state_height: int | None = None
+    """The height of the block that ``state_root`` belongs to, which may be a skipped block."""
     state_verified: bool = False
-    """True if the replay computed the state, or if the state matches a root that the validators
-    signed. Otherwise, ``state_root`` is only the node's own claim."""
+    """Whether the node's stored state was read, and matches the replay or a root that the
+    validators signed."""
     epoch: int = 0
     """The latest epoch. Epochs start at 0, so this is also the number of validator set changes."""
     transactions: int = 0
@@ -120,9 +151,9 @@ class _CertifiedChain:
         self._chain_id = chain_id(genesis)
         self._checkpoints = checkpoints or {}
         self.report = Report(self._chain_id.hex())
-        self._parent = genesis_block(genesis)
+        self.head_header = genesis_block(genesis)
         """The header of the last block that was added, which is the parent of the next one."""
-        self.head_hash = block_hash(self._chain_id, self._parent)
+        self.head_hash = block_hash(self._chain_id, self.head_header)
         """The hash of the last block that was added."""
         self.blocks_since_finalization = 0
         """The number of blocks since the last one that had a finalization certificate."""
@@ -143,6 +174,8 @@ class _CertifiedChain:
             raise Mismatch(
                 f"the chain ends in epoch {self.report.epoch}, before checkpoint {last_checkpoint}"
             )
+        self.report.head = self.head_hash.hex()
+        self.report.time_ms = self.head_header.time_ms
         return self.report
 
     def _open_epoch(self, epoch: Epoch, members: Sequence[Validator]) -> None:
@@ -152,7 +185,7 @@ class _CertifiedChain:
         validators = ValidatorSet(members)
         order = leader_order(self._chain_id, epoch, validators)
         self._rules = EpochRules(epoch, validators, order, self.head_hash)
-        self._base_executed_height = self._parent.executed_height
+        self._base_executed_height = self.head_header.executed_height
         """The ``executed_height`` in the header of the epoch's base block."""
         self.report.epoch = epoch
 
@@ -179,7 +212,7 @@ class _CertifiedChain:
     def _append(self, block: Block, certificate: Certificate | None) -> None:
         """Add a block to the verified chain, and verify its own finalization if it has one."""
         header = block.header
-        self._parent = header
+        self.head_header = header
         self.head_hash = block_hash(self._chain_id, header)
         if certificate is not None:
             verify_finalization(self._chain_id, header, certificate, self._rules.validators)
@@ -192,7 +225,6 @@ class _CertifiedChain:
         if is_boundary(header):
             self._open_epoch(Epoch(self._rules.epoch + 1), block.next_validators)
         self.report.height = header.height
-        self.report.head = self.head_hash.hex()
 
 
 class Replay(_CertifiedChain):
@@ -209,7 +241,6 @@ class Replay(_CertifiedChain):
             Mismatch: The checkpoint for epoch 0 is not the hash of the genesis block.
         """
         super().__init__(genesis, checkpoints)
-        self.report.state_verified = True
         self.store = MemoryStore()
         """The replayed state, in the format in which a node stores it."""
         genesis_outcome = execute_genesis(genesis)
@@ -245,13 +276,12 @@ class Replay(_CertifiedChain):
             self._append(block, certificate)
         except (Mismatch, LedgerError, ConsensusError, InvariantViolation) as error:
             raise Mismatch(f"block {self.report.height + 1}: {error}") from error
-        self.report.state_root = outcome.state_root.hex()
         return outcome
 
     def _verify_header(self, block: Block) -> None:
         """Verify a block's header and its parent's certificate by the current epoch's rules."""
         header = block.header
-        validate_header(header, self._parent, self.head_hash, self._rules)
+        validate_header(header, self.head_header, self.head_hash, self._rules)
         state_root, history_root = self._roots[header.executed_height]
         require_equal(header.state_root, state_root, "certified roots, state_root")
         require_equal(header.history_root, history_root, "certified roots, history_root")
@@ -298,6 +328,8 @@ class Replay(_CertifiedChain):
         batch = self.store.batch()
         put_state(batch, self.store, outcome)
         self.store.write(batch)
+        self.report.state_root = outcome.state_root.hex()
+        self.report.state_height = outcome.height
 
 
 class RetainedHistory(_CertifiedChain):
@@ -333,7 +365,7 @@ class RetainedHistory(_CertifiedChain):
             # This raises an error unless the body matches the hashes in the header.
             decode_and_match(self._chain_id, encode(block))
             if header.height > self.report.first_height:
-                validate_header(header, self._parent, self.head_hash, self._rules)
+                validate_header(header, self.head_header, self.head_hash, self._rules)
             else:
                 self._verify_header_without_parent(header)
             self._verify_parent_certificate(block)
@@ -407,13 +439,38 @@ def audit_home(home: Path, on_block: Callable[[int], None]) -> Report:
         genesis_chain_id = chain_id(genesis)
         # This raises OpenError if the database is incomplete, or has another schema or chain id.
         read_identity(store, genesis_chain_id)
-        chain = ChainStore(store, genesis_chain_id)
-        verify_chain = _verify_retained if chain.first_height else _replay_store
-        report = verify_chain(genesis, store, chain, on_block)
-        verify_idempotency_keys(store)
+        try:
+            chain = ChainStore(store, genesis_chain_id)
+            _verify_genesis_block(genesis, genesis_chain_id, store, chain)
+            _verify_head(store, chain)
+            verify_chain = _verify_retained if chain.first_height else _replay_store
+            report = verify_chain(genesis, store, chain, on_block)
+            verify_idempotency_keys(store)
+        except (struct.error, HistoryPruned, *DECODING_ERRORS) as error:
+            raise Mismatch(f"a stored height or record is invalid: {error}") from error
         for _record in store.iterate(LOWEST_KEY, HIGHEST_KEY):
             pass  # Reading a record verifies its checksum.
         return report
+
+
+def _verify_genesis_block(
+    genesis: Genesis, chain_id: Digest, store: KeyValueStore, chain: ChainStore
+) -> None:
+    """Compare the stored block 0 and its results with those that the genesis file defines."""
+    header = genesis_block(genesis)
+    computed = _executed_block(block_hash(chain_id, header), header, execute_genesis(genesis))
+    require_equal(chain.require_executed(0), computed, "genesis block")
+    block = Block(header, parent_certificate=b"", transactions=[], next_validators=())
+    _compare_records(store, block, computed, certificate=None)
+
+
+def _verify_head(store: KeyValueStore, chain: ChainStore) -> None:
+    """Check that the results end at the head, because a node would serve later ones as final."""
+    height = chain.head().height
+    require_equal(encode_height(height), store.get(HEAD_KEY), "height of the head")
+    for table in _RESULT_TABLES:
+        if list(table.scan(store, encode_height(height + 1), limit=1)):
+            raise Mismatch(f"the database has results above its last executed block {height}")
 
 
 def _replay_store(
@@ -421,23 +478,18 @@ def _replay_store(
 ) -> Report:
     replay = Replay(genesis)
     head_height = chain.head().height
-    require_equal(chain.require_executed(0).block_hash, replay.head_hash, "genesis block")
     for height in range(1, head_height + 1):
         block = _require_block(chain, height)
-        outcome = replay.add(block, chain.certificate(height))
-        computed = ExecutedBlock(
-            block_hash=replay.head_hash,
-            header=block.header,
-            state_root=outcome.state_root,
-            history_root=outcome.history_root,
-            receipts_root=outcome.receipts_root,
-        )
+        certificate = chain.certificate(height)
+        outcome = replay.add(block, certificate)
+        computed = _executed_block(replay.head_hash, block.header, outcome)
         require_equal(chain.require_executed(height), computed, f"results of block {height}")
         require_equal(chain.receipts(height), outcome.receipts, f"receipts of block {height}")
-        _compare_chunks(store, outcome)
+        _compare_records(store, block, computed, certificate, outcome.receipts, outcome.balances)
         on_block(head_height)
     _compare_derived_tables(store, replay.store)
     _compare_schedules(chain, replay)
+    replay.report.state_verified = True
     return replay.finish()
 
 
@@ -454,9 +506,9 @@ def _verify_retained(
     head = chain.head()
     audit = RetainedHistory(genesis, first_height)
     # Pruning keeps the boundary blocks, which lead from the genesis to the current validators.
-    for _, executed in EXECUTED.scan(store, encode_height(1), encode_height(first_height)):
-        if is_boundary(executed.header):
-            audit.add(_require_block(chain, executed.height), chain.certificate(executed.height))
+    for key, executed in EXECUTED.scan(store, encode_height(1), encode_height(first_height)):
+        if is_permanent(executed.header):
+            _add_stored_block(audit, store, chain, decode_height(key))
     state = StateStore(store)
     try:
         merkle_path = history_path(state.history_page, count=head.height + 1, height=first_height)
@@ -469,34 +521,59 @@ def _verify_retained(
     # in for the pruned blocks.
     history = History.before_leaf(first_height, merkle_path)
     # A snapshot may end with blocks whose finalization the node has not received yet. Skip them.
-    heights = range(first_height, head.height + 1)
-    while len(heights) > 1 and chain.certificate(heights[-1]) is None:
-        heights = heights[:-1]
+    last_height: int = head.height
+    while last_height > first_height and chain.certificate(last_height) is None:
+        _require_block(chain, last_height)  # A huge forged height must not keep this loop running.
+        last_height -= 1
+    heights = range(first_height, last_height + 1)
     for height in heights:
-        block = _require_block(chain, height)
-        audit.add(block, chain.certificate(height))
-        stored = chain.require_executed(height)
-        receipt_leaves = [receipt_leaf(encode(receipt)) for receipt in chain.receipts(height)]
-        receipts_root = dense_root(receipt_leaves)
-        leaf = history_leaf(audit.head_hash, stored.state_root, receipts_root)
+        stored = _add_stored_block(audit, store, chain, height)
+        header = stored.header
+        leaf = history_leaf(audit.head_hash, stored.state_root, stored.receipts_root)
         history, _ = history.append(leaf)
         require_equal(history.root, stored.history_root, f"results of block {height}")
-        if block.header.executed_height >= first_height:
+        if header.executed_height >= first_height:
             # The header certifies the roots of this earlier block.
-            earlier = chain.require_executed(block.header.executed_height)
-            require_equal(earlier.history_root, block.header.history_root, "certified history")
-        audit.report.state_root = stored.state_root.hex()
+            earlier = chain.require_executed(header.executed_height)
+            require_equal(earlier.history_root, header.history_root, "certified history")
         on_block(len(heights))
     report = audit.finish()
+    report.skipped_blocks = head.height - report.height
+    report.state_root = state_root.hex()
+    report.state_height = head.height
 
-    # So far, the state matches only a root that the node stored itself. If possible, compare the
-    # state with the root in the last header, which the validators signed.
-    last_header = _require_block(chain, report.height).header
+    # So far, the state matches only a root that the node stored itself. If possible, compare that
+    # root with the one in the last verified header, which the validators signed.
+    last_header = audit.head_header
     if _is_state_unchanged_since(chain, last_header.executed_height):
-        require_equal(state_root, last_header.state_root, "certified state root")
-        require_equal(report.state_root, state_root.hex(), "state root of the last block")
-        report.state_verified = True
+        for later in chain.executed_blocks(last_header.executed_height + 1, head.height):
+            require_equal(later.state_root, last_header.state_root, "certified state root")
+        # Nothing proves that a skipped block was really empty.
+        report.state_verified = report.skipped_blocks == 0
     return report
+
+
+def _add_stored_block(
+    audit: RetainedHistory, store: KeyValueStore, chain: ChainStore, height: int
+) -> ExecutedBlock:
+    """Add a block of a pruned database to an audit, and return its stored header and roots.
+
+    The header is the one that the audit got, and the receipts root is that of the stored receipts.
+    The roots are not yet compared with certified ones.
+    """
+    block = _require_block(chain, height)
+    certificate = chain.certificate(height)
+    audit.add(block, certificate)
+    stored = chain.require_executed(height)
+    chunks = list(chain.receipt_chunks(RECEIPTS, height))
+    receipts = [receipt for chunk in chunks for receipt in chunk.receipts]
+    require_equal(len(receipts), len(block.transactions), f"number of receipts of block {height}")
+    receipts_root = dense_root([receipt_leaf(encode(receipt)) for receipt in receipts])
+    require_equal(stored.receipts_root, receipts_root, f"results of block {height}, receipts_root")
+    # No root covers the running balances, so they are taken as they are.
+    balances = [after for chunk in chunks for after in chunk.balances]
+    _compare_records(store, block, stored, certificate, receipts, balances)
+    return stored
 
 
 def _is_state_unchanged_since(chain: ChainStore, height: int) -> bool:
@@ -511,26 +588,62 @@ def _is_state_unchanged_since(chain: ChainStore, height: int) -> bool:
 
 
 def _require_block(chain: ChainStore, height: int) -> Block:
+    """Return a stored block, after comparing its height and the second copy of its header."""
     block = chain.block(Height(height))
     if block is None:
         raise Mismatch(f"block {height} is missing")
+    require_equal(block.header.height, height, f"height of block {height}")
+    stored_header = chain.require_executed(height).header
+    require_equal(stored_header, block.header, f"stored header of block {height}")
     return block
 
 
-def _compare_chunks(store: KeyValueStore, outcome: BlockOutcome) -> None:
-    """Raise ``Mismatch`` unless a block's stored balances and chunk digests match the replay.
+def _executed_block(digest: Digest, header: Header, outcome: BlockOutcome) -> ExecutedBlock:
+    return ExecutedBlock(
+        block_hash=digest,
+        header=header,
+        state_root=outcome.state_root,
+        history_root=outcome.history_root,
+        receipts_root=outcome.receipts_root,
+    )
 
-    *Chunk digests* are inner nodes of the Merkle trees over the block's transactions and receipts.
-    A node stores them to build proofs.
+
+def _compare_records(
+    store: KeyValueStore,
+    block: Block,
+    executed: ExecutedBlock,
+    certificate: Certificate | None,
+    receipts: Sequence[Receipt] = (),
+    balances: Sequence[Sequence[int]] = (),
+) -> None:
+    """Raise ``Mismatch`` unless a block and its results are stored exactly as a node writes them.
+
+    A node looks up single chunks and scans ranges of keys. Genuine data in the wrong chunk, or a
+    surplus key, would therefore change its answers. *Chunk digests* are inner nodes of the Merkle
+    trees over the block's transactions and receipts. A node stores them to build proofs.
     """
+    height = executed.height
+    height_key = encode_height(height)
+    wire_hashes = [wire_hash(wire) for wire in block.transactions]
+    receipt_leaves = [receipt_leaf(encode(receipt)) for receipt in receipts]
     expected = MemoryBatch()
-    put_receipts(expected, outcome.height, outcome.receipts, outcome.balances)
-    put_chunk_digests(expected, outcome.height, outcome.wire_hashes, outcome.receipt_leaves)
-    if any(store.get(key) != value for key, value in expected.changes.items()):
-        raise Mismatch(
-            f"balances or chunk digests of block {outcome.height}: "
-            "the records differ from the result of the replay"
-        )
+    put_block(expected, executed.block_hash, block)
+    put_receipts(expected, height, receipts, balances)
+    put_chunk_digests(expected, height, wire_hashes, receipt_leaves)
+    EXECUTED.put(expected, height_key, executed)
+    if certificate is not None:
+        CERTIFICATES.put(expected, height_key, certificate)
+
+    found = {key: store.get(key) for key in expected.changes}
+    next_key = encode_height(height + 1)
+    for table in _RESULT_TABLES:
+        found.update(store.iterate(table.prefix + height_key, table.prefix + next_key))
+    for key, value in found.items():
+        if value != expected.changes.get(key):
+            raise Mismatch(
+                f"records of block {height}: the entry with the key {key.hex()} is missing, "
+                "altered or surplus"
+            )
 
 
 def _compare_schedules(chain: ChainStore, replay: Replay) -> None:

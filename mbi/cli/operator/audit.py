@@ -34,6 +34,7 @@ from ledger.values import (
     ADDRESS_BYTES,
     DECODING_ERRORS,
     TITLE_SEPARATOR,
+    UINT64_MAX,
     Address,
     Digest,
     Epoch,
@@ -75,14 +76,18 @@ change of the validator set. With 100 validators, each change adds 14 KB, so thi
 than 4,000 changes."""
 FILE_NAME_DIGITS: Final = 16
 """Number of hex digits in a proof's default file name."""
-UNREAD_STATE_WARNING: Final = (
-    "the node's state was not checked; to check it, stop the node and verify its home directory"
+NOT_CHECKED_BY_URL: Final = (
+    "everything but the blocks, including the node's stored state, receipts, headers and indexes"
 )
-UNCERTIFIED_STATE_WARNING: Final = (
-    "the state is not certified: the node has no signed header that covers the results of its last "
-    "blocks, so those results and the state could be forged. Compare state_root with that of the "
-    "same block on a node that you trust"
+NOT_CHECKED_IN_HOME: Final = (
+    "the indexes behind statements, past balances and lookups; the node's metadata, votes, "
+    "proposals, view certificates, evidence and unexecuted blocks"
 )
+NOT_CHECKED_IF_PRUNED: Final = (
+    "holders, accounts' lists of settlements, totals, running balances, scheduled validator sets, "
+    "the history tree and results below first_height"
+)
+NOT_CHECKED_IF_UNCERTIFIED: Final = "the state and the results of the last blocks"
 CHECKPOINT_ADVICE: Final = (
     "keep the checkpoint, and ask for a new proof from an up-to-date node, for a transaction with "
     "`mbi audit proof ID --latest`; if that fails too, the proof is forged or the checkpoint is "
@@ -135,13 +140,22 @@ def verify(
     r"""Replay and verify the whole chain of a node.
 
     Specify the home directory of a stopped node, or the URL of a running node. Every block is
-    executed again, and every signature, certificate and Merkle root is verified. With a URL, use
-    --genesis too, because a dishonest node could otherwise supply a genesis file of its own.
+    executed again, and every signature, certificate and Merkle root in it is verified. With a URL,
+    use --genesis too, because a dishonest node could otherwise supply a genesis file of its own. A
+    directory is verified against its own genesis file. The output shows the time of the last
+    verified block, and the network may have later ones.
 
     A node that has pruned its history, or was restored from a snapshot, cannot be replayed. For
-    such a node, the command verifies only the signatures and certificates of the remaining blocks,
-    and prints a warning. The output field `state_verified` shows whether the node's state matches a
-    state root that the validators signed. A complete audit needs a node that keeps every block.
+    such a node, the command verifies the remaining blocks without executing them, and prints a
+    warning.
+
+    The field `state_verified` shows whether the node's stored state matches the replay or a root
+    that the validators signed. It is never true for a URL, from which only blocks are read.
+    `state_root` belongs to the block at `state_height`.
+
+    The field `not_checked` names the data that could be false even if the verdict is INTACT. No
+    audit checks the indexes, so a statement can omit a payment. On a pruned node, holders, totals
+    and running balances are unchecked too.
 
     Exits with code 5 if verification fails.
 
@@ -174,8 +188,8 @@ def verify(
         except (Mismatch, StoreCorrupt) as error:
             raise IntegrityViolation(f"{target}: {error}") from error
     summary = asdict(report)
-    if is_url:
-        summary["genesis"] = str(genesis) if genesis else "downloaded from the node, not verified"
+    summary["genesis"] = _genesis_source(genesis) if is_url else "the directory's own, not verified"
+    summary["not_checked"] = NOT_CHECKED_BY_URL if is_url else _not_checked_in_home(report)
     session.output.document({"intact": True, **summary})
     if report.replayed:
         session.output.text("INTACT", "bold green")
@@ -185,9 +199,29 @@ def verify(
             f"the node's history begins at height {report.first_height}, so no transaction was "
             "executed again. For a complete audit, verify a node that keeps the whole history"
         )
-    if not report.state_verified:
-        session.output.warn(UNREAD_STATE_WARNING if is_url else UNCERTIFIED_STATE_WARNING)
+    if report.skipped_blocks:
+        session.output.warn(
+            f"the blocks above height {report.height} were skipped: the node has no finalization "
+            "for them, so they could be forged"
+        )
+    if not is_url and not report.state_verified:
+        session.output.warn(
+            "the state is not certified: the node has no signed header that covers the results of "
+            "its last blocks, so those results and the state could be forged. Compare state_root "
+            f"with that of block {report.state_height} on a node that you trust"
+        )
+    summary["time"] = time_text(summary.pop("time_ms"))
     session.output.fields(summary)
+
+
+def _not_checked_in_home(report: Report) -> str:
+    """Name the kinds of stored data that the audit of a home directory has not verified."""
+    kinds = [NOT_CHECKED_IN_HOME]
+    if not report.replayed:
+        kinds.append(NOT_CHECKED_IF_PRUNED)
+    if not report.state_verified:
+        kinds.append(NOT_CHECKED_IF_UNCERTIFIED)
+    return "; ".join(kinds)
 
 
 @audit.command(params=[ALLOW_STALE_OPTION, *KEY_OPTIONS])
@@ -400,6 +434,9 @@ def checkpoints(session: Session, genesis: Path | None) -> None:
     An epoch is a period with one validator set, and its checkpoint is the hash of the block that
     opened it. Save or publish the checkpoints. A verifier with a recent checkpoint cannot be
     deceived by a chain that was forged with the keys of former validators.
+
+    A node can leave out the latest epochs. The heights and the numbers of validators are not
+    verified.
     """
     warn_if_stale(session)
     client = session.client()
@@ -421,11 +458,14 @@ def checkpoints(session: Session, genesis: Path | None) -> None:
                 "epoch": epoch["epoch"],
                 "hash": epoch["hash"],
                 "checkpoint": checkpoint,
-                "height": epoch["height"],
+                "height": _require_height(epoch),
                 "validators": len(epoch["validators"]),
             }
         )
-    session.output.document({"chain_id": facts["chain_id"], "items": rows})
+    source = _genesis_source(genesis)
+    session.output.document({"chain_id": facts["chain_id"], "genesis": source, "items": rows})
+    if genesis is None:
+        session.output.note(f"the genesis of chain {facts['chain_id']} was {source}")
     columns = ("checkpoint", "height", "validators")
     session.output.table(columns, ([row[name] for name in columns] for row in rows))
 
@@ -508,7 +548,10 @@ def _audit_over_http(
     attempts = 0
     while True:
         attempts += 1
-        first_height = int(client.get("/v1/status")["first_height"])
+        status = client.get("/v1/status")
+        # A node of another chain may have no block yet that would fail the audit.
+        require_equal(status["chain_id"], chain_id(genesis).hex(), "chain id")
+        first_height = _require_height(status, "first_height")
         try:
             if first_height == 0:
                 return _verify_blocks(client, Replay(genesis, trusted_hashes), on_block)
@@ -516,8 +559,10 @@ def _audit_over_http(
             # A pruned node keeps the block that opened each epoch. These blocks lead from the
             # genesis to the validator set that signed the first retained block.
             for epoch in client.items("/v1/epochs"):
-                if 0 < epoch["height"] < first_height:
-                    block, certificate, *_ = _download_block(client, epoch["height"])
+                height = _require_height(epoch)
+                if 0 < height < first_height:
+                    block, certificate, *_ = _download_block(client, height)
+                    require_equal(block.header.height, height, "block height")
                     retained.add(block, certificate)
             return _verify_blocks(client, retained, on_block)
         except ApiProblem as problem:
@@ -583,7 +628,21 @@ def _download_block(client: Client, height: int) -> _BlockResponse:
 
 
 def _latest_height(client: Client) -> int:
-    return int(client.get("/v1/blocks/latest")["height"])
+    return _require_height(client.get("/v1/blocks/latest"))
+
+
+def _require_height(document: object, field: str = "height") -> int:
+    """Return a height from a node's JSON response, or raise ``IntegrityViolation``."""
+    value = document.get(field) if isinstance(document, dict) else None
+    if type(value) is not int or not 0 <= value <= UINT64_MAX:
+        raise IntegrityViolation(
+            f"the node sent an invalid {field}: expected a block number, got {value!r:.40}"
+        )
+    return value
+
+
+def _genesis_source(path: Path | None) -> str:
+    return "downloaded from the node, not verified" if path is None else str(path)
 
 
 def _load_genesis(client: Client, path: Path | None) -> Genesis:
