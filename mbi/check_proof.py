@@ -440,6 +440,22 @@ def decode_parts(data: bytes) -> list[Any]:
     return parts
 
 
+def decode_file(data: bytes, chain_id: bytes) -> list[Any]:
+    """Return a file's unverified parts, or reject a damaged file or one of another network."""
+    code = "light_damaged_proof"
+    trailer_bytes = len(DIGEST_PREFIX) + HASH_BYTES
+    content = data[:-trailer_bytes]
+    is_intact = data[-trailer_bytes:] == DIGEST_PREFIX + tagged_hash("MBI-PROOF-v1", content)
+    require(is_intact, code, "the file's checksum is wrong")
+    body_start = len(FILE_PREFIX) + HASH_BYTES
+    is_for_chain = data[:body_start] == FILE_PREFIX + chain_id
+    require(is_for_chain, code, f"expected a proof for network {chain_id.hex()}")
+    try:
+        return decode_parts(content[body_start:])
+    except MALFORMED_INPUT as error:
+        raise ProofRejected(f"{code}: the file is malformed: {error}") from error
+
+
 def check_proof(data: bytes, chain_id: bytes, validators: Any, checkpoints: Any) -> Any:
     """Verify a proof file (protocol section 10.4).
 
@@ -459,20 +475,10 @@ def check_proof(data: bytes, chain_id: bytes, validators: Any, checkpoints: Any)
     Raises:
         ProofRejected: The file is damaged or the proof is invalid.
     """
-    code = "light_damaged_proof"
-    trailer_bytes = len(DIGEST_PREFIX) + HASH_BYTES
-    content = data[:-trailer_bytes]
-    is_intact = data[-trailer_bytes:] == DIGEST_PREFIX + tagged_hash("MBI-PROOF-v1", content)
-    require(is_intact, code, "the file's checksum is wrong")
-    body_start = len(FILE_PREFIX) + HASH_BYTES
-    is_for_chain = data[:body_start] == FILE_PREFIX + chain_id
-    require(is_for_chain, code, f"expected a proof for network {chain_id.hex()}")
-    try:
-        parts = decode_parts(content[body_start:])
-    except MALFORMED_INPUT as error:
-        raise ProofRejected(f"{code}: the file is malformed: {error}") from error
     # `header` is the header of the claim's block.
-    *changes, certified_header, certificate, history_path, header, claim = parts
+    *changes, certified_header, certificate, history_path, header, claim = decode_file(
+        data, chain_id
+    )
 
     epochs = [*changes, (certified_header, certificate, None)]
     verified_checkpoints = verify_epochs(chain_id, epochs, validators)

@@ -45,7 +45,14 @@ from ledger.values import (
     time_text,
     validate_asset_id,
 )
-from mbi.check_proof import ProofRejected, check_proof, record_status, state_verdict
+from mbi.check_proof import (
+    ProofRejected,
+    check_proof,
+    decode_file,
+    record_status,
+    state_verdict,
+    verify_claim,
+)
 from mbi.cli.common.attribution import attribution_note, label_sender
 from mbi.cli.common.base import (
     ASSET_DECIMALS_OPTION,
@@ -253,7 +260,8 @@ def proof(
     The file proves the outcome of the transaction with the given ID, an account's current balance,
     or the current value of a state key. Anyone with the genesis file can verify it offline with
     `mbi audit check`. For a very recent result, the command waits until the validators have signed
-    a later block that includes the result's hash.
+    a later block that includes the result's hash. It refuses a proof of something else, but only
+    `mbi audit check` shows whether the proof is valid.
 
     \b
     Examples:
@@ -287,9 +295,24 @@ def proof(
         data = client.download(
             f"/v1/{collection}/{path_segment(subject)}/proof", until="latest" if latest else None
         )
+    field = "key" if transaction_id is None else "id"
+    _require_subject(data, session.view.chain_id, field, subject)
     path = out or Path(f"{file_stem[:FILE_NAME_DIGITS]}.proof")
     create_file(path, data)
     session.output.result({"file": str(path), "bytes": len(data)})
+
+
+def _require_subject(data: bytes, chain: Digest, field: str, subject: str) -> None:
+    """Raise ``IntegrityViolation`` unless a proof's ``id`` or ``key`` is ``subject``, in hex."""
+    try:
+        *_, header, claim = decode_file(data, chain)
+        facts, _, _ = verify_claim(chain, header, claim)
+    except ProofRejected as error:
+        raise IntegrityViolation(
+            f"the node sent an invalid proof, so no file was written: {error}"
+        ) from error
+    if field not in facts or facts[field].hex() != subject:
+        raise IntegrityViolation("the node sent a proof of something else, so no file was written")
 
 
 def _require_balance_key(session: Session, account: str, asset_id: str) -> bytes:
