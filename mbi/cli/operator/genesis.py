@@ -42,6 +42,10 @@ from node.home.members import Member, read_members
 
 START_YEARS: Final = range(2020, 2200)
 """The years in which a network may start. Any other year is assumed to be a typo."""
+UNAUDITED_WARNING: Final = (
+    "the export trusts this directory, so each member must audit its own copy with "
+    "`mbi audit verify`"
+)
 
 _file_argument = click.argument("file", type=PATH)
 _members_argument = click.argument(
@@ -148,6 +152,7 @@ def export(
     try:
         content = export_genesis(home, validators, since_ms)
         preview = preview_genesis(content)
+        preview.warnings.append(UNAUDITED_WARNING)
         if drop_anchors_before is not None:
             preview.warnings += _dropped_anchor_warnings(since_ms)
         _confirm_and_write(session, content, preview, out, yes=yes)
