@@ -143,8 +143,9 @@ class Client:
         Returns:
             The response of ``POST /v1/transactions/simulate``, with the fields ``would_succeed``,
             ``code``, ``detail``, ``events`` and ``changes``. An expired transaction has the code
-            ``expired``. A transaction whose expiry is still too far in the future for a node to
-            accept it is treated as valid.
+            ``expired``, unless it is pending or final, or its idempotency key is used. A
+            transaction whose expiry is still too far in the future for a node to accept it is
+            treated as valid.
 
         Raises:
             UsageError: The transaction is for another chain, or has an invalid signature.

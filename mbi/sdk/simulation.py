@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from ledger.crypto import sha256, verify_many
 from ledger.errors import Expired
-from ledger.idempotency import IdempotencyDuplicate
+from ledger.idempotency import IdempotencyConflict, IdempotencyDuplicate
 from ledger.instruments.settlements import (
     BLANK_SECRET,
     AffirmSettlement,
@@ -61,17 +61,27 @@ def simulate(pool: NodePool, transaction: Transaction) -> Steps[Json]:
     require_valid_signatures(decoded)
     yield from queries.require_chain(pool, transaction.chain_id)
     body = _simulation_body(decoded)
-    simulation: Json = yield from queries.post(pool, SIMULATE_PATH, body, repeatable=True)
+    try:
+        simulation: Json = yield from queries.post(pool, SIMULATE_PATH, body, repeatable=True)
+    except ApiProblem as problem:
+        if problem.problem_code == "pruned":  # The node advises looking up the id.
+            problem.args = (f"{problem}; its id is {transaction.id}",)
+        raise
     if claims(decoded):
         simulation = yield from _correct_for_secrets(pool, transaction, simulation)
     status = yield from pool.get("/v1/status")
     until_ms = decoded.transaction.until_ms
-    # A transaction that was submitted before may have taken effect. Calling it expired would invite
-    # the caller to sign a replacement.
-    was_submitted = simulation["code"] in _EARLIER_CODES
-    if was_submitted or until_ms >= status["now_ms"]:
+    # This transaction, or another with its idempotency key, may have taken effect. Calling it
+    # expired would invite the caller to sign a replacement.
+    has_earlier_attempt = simulation["code"] in {*_EARLIER_CODES, IdempotencyConflict.code}
+    if has_earlier_attempt or until_ms >= status["now_ms"]:
         return simulation
-    return _failed(simulation, Expired.code, f"it was valid until {time_text(until_ms)}")
+    detail = (
+        f"it was valid until {time_text(until_ms)}, "
+        f"and the node's time is {time_text(status['now_ms'])}; "
+        "if it was created just now, check the clock of the machine that created it"
+    )
+    return _failed(simulation, Expired.code, detail)
 
 
 def _correct_for_secrets(pool: NodePool, transaction: Transaction, simulation: Json) -> Steps[Json]:

@@ -225,6 +225,7 @@ def test_paid_claim_in_a_pruned_block_is_no_failure(monkeypatch: pytest.MonkeyPa
         with proxy_for(url) as proxy, Client(proxy.url, timeout=DEADLINE_S) as client:
             monkeypatch.setenv("MBI_NODE", proxy.url)
             assert mbi_json("tx submit plain.json", 4)["error"]["transaction_id"] == plain.id
+            assert plain.id in mbi("tx submit plain.json", 4).err
             assert mbi_json("tx submit keyed.json")["status"] == "finalized"
             assert "is a duplicate" in mbi("tx submit repeat.json", 1).err
             with pytest.raises(OutcomeUnknown, match="pruned") as raised:

@@ -26,13 +26,14 @@ from ledger.instruments.settlements import (
     CancelSettlement,
     ProposeSettlement,
     Settlement,
+    WrongSecret,
     settlement_id,
 )
 from ledger.json_codec import base_type, field_types, to_json, union_members
 from ledger.operation import Operation
 from ledger.records import EMPTY_HOLDING, Holding, Record
 from ledger.registry import RECORDS
-from ledger.transaction import NO_SIGNATURE, DecodedTransaction, Transaction
+from ledger.transaction import NO_SIGNATURE, OK_CODE, DecodedTransaction, Transaction
 from ledger.values import Address, Amount, TimeMs, Wire, encode, format_address, name_of, time_text
 from mbi.cli.common.base import Session
 from mbi.cli.common.confirm import Preview, change_text, fingerprint
@@ -305,13 +306,13 @@ def _add_changes(preview: Preview, session: Session, decoded: DecodedTransaction
     preview.add(f"Only the word of node {session.client().url}", unchecked)
     if not view.status["ready"]:
         preview.warnings.append(f"the node may be out of date: {view.status['reason']}")
-    if wrong_secret:
-        return  # If the secret consists of zeros, a simulation would show a delivery.
     try:
         simulation = request_simulation(session, decoded)
     except (ApiProblem, Unreachable) as error:
         preview.warnings.append(f"the values before and after are unknown: {error}")
         return
+    if wrong_secret and simulation["code"] in (OK_CODE, WrongSecret.code):
+        return  # The simulation repeats the warning, or shows a delivery for a secret of zeros.
     if not simulation["would_succeed"]:
         reason = failure_text(simulation, decoded.transaction.operations)
         preview.warnings.append(

@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field
+from datetime import timedelta
 from functools import cache
 from pathlib import Path
 from types import SimpleNamespace
@@ -21,7 +22,8 @@ import pytest
 import mbi
 from mbi.testing import Devnet
 from node.home.keyfiles import read_key
-from tests.cluster.sdk.proxy import BATCH, Proxy
+from tests.cluster.sdk.conftest import MYR, new_key
+from tests.cluster.sdk.proxy import BATCH, Proxy, problem
 from tests.cluster.sdk.test_swap import SIGN, Offer, offer, paused_ringgit, signed_claim
 from tests.cluster.waiting import DEADLINE_S
 from tests.unit.mbi.commands import mbi as command
@@ -228,3 +230,49 @@ def test_failure_keeps_its_explanation_after_its_expiry(net: Devnet) -> None:
         net.client.submit(signed, secret_is_public=True)
     net.advance(seconds=600)
     assert "the secret does not match" in command(f"tx wait {signed.id}", 1).err
+
+
+@pytest.mark.parametrize("situation", ["wrong secret", "zeros"])
+def test_previews_recognize_a_submitted_claim_that_failed(net: Devnet, situation: str) -> None:
+    signed = signed_claim(net, offer_in(net, situation), minutes=5)
+    Path("given.json").write_text(signed.to_json())
+    assert command("tx decode given.json").err.count("wrong_secret") == 1
+    with pytest.raises(mbi.TransactionFailed):
+        net.client.submit(signed, secret_is_public=True)
+    warnings = command("tx decode given.json").err
+    assert "wrong_secret" in warnings
+    assert "already_final" in warnings
+    assert "already_final" in command("tx submit given.json --dry-run", 1).err
+
+
+@pytest.mark.parametrize("is_claim", [False, True])
+def test_expiry_does_not_hide_a_conflict(net: Devnet, payee: str, is_claim: bool) -> None:
+    dave = net.key("dave")
+    key = new_key()
+    net.account("dave").pay(payee, "1.00", MYR, idempotency_key=key)
+    transfer = mbi.ops.Transfer(to=payee, asset=MYR, amount=mbi.MinorUnits(2))
+    expired = mbi.Transaction.build(
+        mbi.Request(offer(net).claim if is_claim else transfer, idempotency_key=key),
+        chain_id=net.client.chain_id(),
+        sender=dave.address,
+        signers=[dave.public_key],
+        until=net.now() - timedelta(minutes=1),
+    ).sign(dave)
+    with pytest.raises(mbi.IdempotencyConflict):
+        net.client.submit(expired, secret_is_public=True)
+    assert net.client.simulate(expired)["code"] == "idempotency_conflict"
+
+
+def test_simulation_mentions_a_slow_clock(net: Devnet, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("mbi.cli.common.node_view.NodeView._clock_offset_ms", -3_600_000)
+    payment = f"tx send --from alice --to bob --asset {MYR} --amount 1 --dry-run"
+    assert "check the clock" in command(payment, 1).err
+    assert "check the clock" in command(OP.format(claim=offer(net).options), 1).err
+
+
+@pytest.mark.parametrize("action", ["submit", "submit --dry-run", "sign --from dave --yes"])
+def test_pruned_claim_is_named_by_its_id(net: Devnet, proxy: Proxy, action: str) -> None:
+    signed = signed_claim(net, offer(net), minutes=5)
+    Path("given.json").write_text(signed.to_json())
+    proxy.always("/v1/transactions/simulate", lambda _: problem(410, "pruned"))
+    assert f"its id is {signed.id}" in command(f"tx {action} given.json", None).err
