@@ -40,6 +40,7 @@ HELP_SETTINGS: Final = {"help_option_names": ["-h", "--help"], "max_content_widt
 MINOR_UNITS_ADVICE: Final = "if you meant minor units, write them as in 731minor, without a space"
 """Advice for a malformed amount. A user who dropped the word "minor" would pay far too much."""
 
+_DEFAULT_SOURCE: Final = "the default settings"
 _PathText = Annotated[str, Meta(pattern=r"^[^\x00]*$")]
 """A path. TOML can express a null character, which no path may contain."""
 
@@ -68,7 +69,7 @@ class Session:
         self.output = Output(is_json)
         self.flags: dict[str, str] = {}
         """Settings given on the command line, by field name of :class:`Settings`."""
-        self._keys_source = "the default settings"
+        self._keys_source = _DEFAULT_SOURCE
         """Where the key directory's name came from. Loading :attr:`settings` sets this."""
         self.chain_id: str | None = None
         """The value of ``--chain-id``."""
@@ -155,7 +156,10 @@ class Session:
 
         passphrase_file = self.settings.passphrase_file
         passphrase_path = None if passphrase_file is None else Path(expand_tilde(passphrase_file))
-        return KeyStore(self.settings.keys, passphrase_path, self._keys_source)
+        is_default = self._keys_source in (_DEFAULT_SOURCE, "XDG_DATA_HOME")
+        return KeyStore(
+            self.settings.keys, passphrase_path, self._keys_source, is_default=is_default
+        )
 
     def resolve_address(self, address_or_key: str) -> str:
         """Return the argument if it is an address, or else the address of the named key."""
@@ -165,8 +169,8 @@ class Session:
             raise UsageError(
                 f"expected an address (mbi1...) or the name of a key, "
                 f"got {quote_input(address_or_key)} "
-                f"({self.keys.describe()}); for an organisation or a person, give the address of "
-                "one of their accounts"
+                f"({self.keys.describe(address_or_key)}); for an organisation or a person, "
+                "give the address of one of their accounts"
             )
         return self.keys.address(address_or_key)
 

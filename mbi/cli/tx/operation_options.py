@@ -378,7 +378,7 @@ def resolve_public_key(session: Session, text: str) -> str:
     if not session.keys.has(text):
         raise UsageError(
             f"expected a public key of 64 hex digits or the name of a key, got {quote_input(text)} "
-            f"({session.keys.describe()})"
+            f"({session.keys.describe(text)})"
         )
     return session.keys.open(text).public_key.hex()
 
