@@ -12,6 +12,8 @@ Other test frameworks can use ``with Devnet() as devnet``. This module does not 
 from __future__ import annotations
 
 import secrets
+import subprocess
+import sys
 import tempfile
 from contextlib import ExitStack
 from datetime import datetime, timedelta
@@ -22,7 +24,7 @@ from ledger.errors import quote_input
 from mbi.errors import ProcessFailed, UsageError
 from mbi.localnet.builder import build_network
 from mbi.localnet.network import PORT_STEP, LocalNetwork, NodeEntry, plan_nodes, taken_ports
-from mbi.localnet.processes import run_nodes
+from mbi.localnet.processes import describe_with_log, run_nodes, state_of, stop_nodes
 from mbi.sdk.client import Account, Client
 from mbi.sdk.keys import Key
 from mbi.sdk.requests import to_time_ms
@@ -74,7 +76,7 @@ class Devnet:
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Stop the nodes and delete their files."""
+        """Stop the nodes and delete their files. The end of a crashed node's log goes to stderr."""
         self._cleanup.close()
 
     def _start(self) -> None:
@@ -82,9 +84,10 @@ class Devnet:
         with ExitStack() as cleanup:
             directory = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="mbi-devnet-"))
             self.network = build_network(Path(directory), nodes, seed=None)  # Random keys.
-            cleanup.enter_context(
+            children = cleanup.enter_context(
                 run_nodes(self.network.nodes, START_TIMEOUT_S, on_progress=lambda _: None)
             )
+            cleanup.callback(self._stop_and_report_crashes, children)
             self.urls = [node.http for node in self.network.nodes]
             for url in self.urls:
                 with Client(url) as client:
@@ -92,6 +95,15 @@ class Devnet:
                         raise ProcessFailed(f"another network has taken the port of {url}")
             self.client = cleanup.enter_context(Client(*self.urls, chain_id=self.network.chain_id))
             self._cleanup = cleanup.pop_all()  # The start succeeded, so clean up only on exit.
+
+    def _stop_and_report_crashes(self, children: dict[str, subprocess.Popen[bytes]]) -> None:
+        nodes = self.network.nodes
+        crashed = [node for node in nodes if state_of(node) == "crashed"]
+        stop_nodes(nodes)
+        for node in nodes:
+            # Only the exit code reveals the crash of a node that was still exiting.
+            if node in crashed or children[node.name].poll():
+                sys.stderr.write(describe_with_log(node, "has crashed") + "\n")
 
     def key(self, name: str) -> Key:
         """Return the key of one of the network's accounts, or raise :class:`mbi.UsageError`."""

@@ -1,0 +1,34 @@
+"""A ``Devnet`` shows the log of a crashed node, which it is about to delete."""
+
+from __future__ import annotations
+
+import signal
+from contextlib import suppress
+
+import pytest
+
+from mbi.localnet.processes import log_tail, send_signal, start_node, stop_nodes
+from mbi.testing import Devnet
+
+pytestmark = pytest.mark.cluster
+
+
+def test_crash_just_before_an_error_is_shown(capsys: pytest.CaptureFixture[str]) -> None:
+    with suppress(KeyboardInterrupt), Devnet() as devnet:
+        (node,) = devnet.network.nodes
+        last_line = log_tail(node.log_path)[-1]
+        send_signal(node, signal.SIGKILL)
+        raise KeyboardInterrupt
+    assert last_line in capsys.readouterr().err
+    assert not node.log_path.exists()
+
+
+def test_only_the_crashed_node_is_shown(capsys: pytest.CaptureFixture[str]) -> None:
+    with Devnet(validators=3) as devnet:
+        _running, stopped, restarted = devnet.network.nodes
+        stop_nodes([stopped, restarted])
+        with start_node(restarted, exit_with_parent=True) as process:
+            process.kill()
+    report = capsys.readouterr().err
+    assert report.startswith(f"node {restarted.name} has crashed; last lines of ")
+    assert report.count("has crashed") == 1
