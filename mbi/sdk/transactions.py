@@ -133,10 +133,14 @@ class Transaction:
         return cls(wire, chain_id=chain_id)
 
     @classmethod
-    def from_json(cls, text: str, *, chain_id: str) -> Self:
+    def from_json(cls, text: str | bytes, *, chain_id: str) -> Self:
         """Read the output of :meth:`to_json` or ``mbi tx sign``, or raise :class:`UsageError`."""
+        if not isinstance(text, str | bytes):
+            raise UsageError(f"expected JSON as a string or bytes, got {type(text).__name__}")
+        # An unpaired surrogate is passed on, so that `load_json` reports it.
+        data = text.encode(errors="surrogatepass") if isinstance(text, str) else text
         with as_usage_error():
-            document = load_json(text.encode(), FILE_BYTES_MAX)
+            document = load_json(data, FILE_BYTES_MAX)
         try:
             wire = bytes.fromhex(document["tx"])
         except (KeyError, TypeError, ValueError) as error:

@@ -3,6 +3,7 @@
 * A *draft* is an unsigned transaction: ``{"operations": [...], "memo": "...", "sender": "..."}``,
   which may also have an ``idempotency_key``.
 * A signed transaction is ``{"tx": "<hex>"}``, which can be posted to the HTTP API unchanged.
+  JavaScript's ``sign`` adds an ``id``, which the commands ignore, because no signature covers it.
 
 An operation that affirms or cancels a settlement contains only its id. For signers that are
 offline, both kinds of file list the settlements' ``terms`` until the last signature is added.
@@ -60,6 +61,7 @@ def load_file(session: Session, file: BinaryIO) -> UnsignedTransaction | bytes:
         content: UnsignedTransaction | bytes
         if isinstance(document, dict) and "tx" in document:
             content = bytes.fromhex(document.pop("tx"))
+            document.pop("id", None)
             terms = from_json(_Attachments, document).terms
         else:
             content = from_json(UnsignedTransaction, document)
