@@ -92,7 +92,7 @@ NOT_CHECKED_IN_HOME: Final = (
 )
 NOT_CHECKED_IF_PRUNED: Final = (
     "holders, accounts' lists of settlements, totals, running balances, scheduled validator sets, "
-    "the history tree and results below first_height"
+    "the history tree, and the results below first_height"
 )
 NOT_CHECKED_IF_UNCERTIFIED: Final = "the state and the results of the last blocks"
 CHECKPOINT_ADVICE: Final = (
@@ -215,7 +215,8 @@ def verify(
         session.output.warn(
             "the state is not certified: the node has no signed header that covers the results of "
             "its last blocks, so those results and the state could be forged. Compare state_root "
-            f"with that of block {report.state_height} on a node that you trust"
+            f"with that of block {report.state_height} on a node that you trust; this confirms "
+            "only the state"
         )
     summary["time"] = time_text(summary.pop("time_ms"))
     session.output.fields(summary)
