@@ -303,7 +303,6 @@ async def test_the_connection_dialed_by_the_smaller_node_id_is_kept(
 
 
 async def test_a_second_connection_in_the_same_direction_is_closed(lab: Lab) -> None:
-    """A second process with a copied key cannot displace the first."""
     node, first = await lab.start_pair()
     duplicate = await lab.connect(node, first.credentials)
     duplicate.send(make_hello(first.credentials))
