@@ -183,5 +183,5 @@ def test_commands_have_no_comments_unless_their_guide_prepares_zsh() -> None:
     for name, block in blocks:
         for comment in re.findall(r"(?:^| )#.*", block, re.MULTILINE):
             names_error = name.startswith("docs/guide/") and comment.startswith(" # fails with: ")
-            names_member = name == "docs/operating.md" and re.fullmatch(r"# [a-z, -]+:", comment)
+            names_member = name == "docs/operating.md" and re.fullmatch(r" ?# [a-z, -]+:", comment)
             assert names_error or names_member, f"{name}: {comment}"

@@ -141,7 +141,7 @@ def export(
 
     \b
     Example:
-      mbi genesis export demo/nodes/gov-1 ministry.toml bank-one.toml --out genesis.json
+      mbi genesis export chosen ministry.toml bank-one.toml --out next-genesis.json
     """
     from node.home.directory import export_genesis
 
