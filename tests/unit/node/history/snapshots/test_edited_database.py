@@ -16,7 +16,7 @@ from ledger.genesis import genesis_json
 from ledger.merkle import History, history_leaf
 from ledger.records import Holding
 from ledger.values import DAY_MS, ZERO_DIGEST, Height, encode
-from node.home.directory import DATA
+from node.home.directory import DATA, Database
 from storage import schema
 from storage.chain import put_receipts
 from storage.kv import MemoryStore
@@ -29,7 +29,9 @@ from tests.unit.mbi.commands import Outcome, mbi
 from tests.unit.node.history.snapshots.conftest import (
     add_activity,
     contents,
+    export,
     make_genesis_with_everything,
+    restore,
 )
 
 BOUNDARY: Final = 4
@@ -221,6 +223,19 @@ def test_the_unedited_database_is_verified(
     report = json.loads(audit(tmp_path, honest[kind], code=0).out)
     assert (report["state_verified"], report["state_height"]) == (True, HEAD)
     assert "the directory's own" in report["genesis"]
+
+
+def test_an_honest_snapshot_that_ends_without_a_finalization_passes(
+    archive: Chain, tmp_path: Path
+) -> None:
+    source = archive.store.frozen()
+    height = archive.chain.head().header.executed_height
+    with write_batch(source) as batch:
+        batch.delete(at(b"c", height))
+    snapshot = b"".join(export(Database(source, archive.chain_id)))
+    report = json.loads(audit(tmp_path, contents(restore(archive.genesis, snapshot)), code=0).out)
+    assert report["height"] < report["state_height"] == height
+    assert report["state_root"] == archive.steps[height].outcome.state_root.hex()
 
 
 # --- Edits that keep the stored roots consistent --------------------------------------------------
