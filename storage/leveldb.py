@@ -188,13 +188,20 @@ class LevelDBStore(KeyValueStore):
         return store
 
     @classmethod
-    def open(cls, path: Path) -> LevelDBStore:
+    def open(cls, path: Path, *, refuse_links: bool = False) -> LevelDBStore:
         """Open an existing database. A missing database is never created.
 
         A last write that a power failure has torn is removed (:mod:`storage.torn_log`).
 
+        Args:
+            path: The directory, or a symbolic link to it.
+            refuse_links: Whether to refuse a directory that contains a symbolic link or a special
+                file, such as a device. Opening a database writes to its files, so set this if they
+                may come from someone else.
+
         Raises:
-            OpenError: The database is missing, in use or not accessible, or its file system fails.
+            OpenError: The database is missing, in use, refused or not accessible, or its file
+                system fails.
             StoreCorrupt: A log, table or manifest file is corrupt.
             WriteError: The disk is full.
         """
@@ -202,6 +209,8 @@ class LevelDBStore(KeyValueStore):
             if not path_exists(path / "CURRENT"):
                 absent = "the file CURRENT" if path.is_dir() else "the directory"
                 raise missing_database_error(path, f"{absent} is missing")
+            if refuse_links:
+                _require_no_links(path)
         except OSError as error:
             raise _open_error(path, error) from error
         store = cls(path, _open_existing(path))
@@ -402,12 +411,30 @@ def _choose_write_buffer_bytes(path: Path) -> int:
     return int(factor * secrets.choice(WRITE_BUFFER_BYTES_RANGE))
 
 
+def _require_no_links(path: Path) -> None:
+    with os.scandir(path) as entries:
+        for entry in entries:
+            # Nothing is written to a subdirectory, such as a volume's lost+found.
+            if entry.is_file(follow_symlinks=False) or entry.is_dir(follow_symlinks=False):
+                continue
+            kind = "a symbolic link" if entry.is_symlink() else "a special file"
+            raise OpenError(
+                "store_unsafe",
+                f"{entry.path} is {kind}, so opening the database could overwrite data outside "
+                "it; nothing was changed. If you made that entry yourself, put the real file in "
+                "its place. To check another party's chain, run your own observer",
+            )
+
+
 def _open_existing(path: Path) -> plyvel.DB:
     try:
         return _open(path, is_new=False)
     except StoreCorrupt as corruption:
+        file = path / corruption.location
+        if file.parent != path:  # The location may come from CURRENT, which can hold any path.
+            raise
         try:
-            cut_torn_tail(path / corruption.location)
+            cut_torn_tail(file)
         except OSError as error:
             raise _open_error(path, error) from error
     # If the damage was not a torn write, this reports it again.

@@ -431,11 +431,11 @@ def audit_home(home: Path, on_block: Callable[[int], None]) -> Report:
     Raises:
         Mismatch: A block breaks a rule, or stored data differs from the replay.
         HomeError: The genesis file is unusable.
-        OpenError: The database cannot be opened, or belongs to another chain.
+        OpenError: The database cannot be opened, contains a link, or belongs to another chain.
         StoreCorrupt: A record is damaged, or the idempotency keys do not match the state.
     """
     genesis = read_genesis(home)
-    with closing(LevelDBStore.open(home / DATA)) as store:
+    with closing(LevelDBStore.open(home / DATA, refuse_links=True)) as store:
         genesis_chain_id = chain_id(genesis)
         # This raises OpenError if the database is incomplete, or has another schema or chain id.
         read_identity(store, genesis_chain_id)

@@ -442,11 +442,11 @@ def export_genesis(home: Path, validators: tuple[Validator, ...], since_ms: int)
         TooLarge: The records or the idempotency keys cannot fit into a genesis file.
         StoreCorrupt: A record or the log of idempotency keys is damaged.
         HomeError: The genesis file is unusable, or the state is damaged.
-        OpenError: The database is missing or in use, or belongs to another chain.
+        OpenError: The database is missing or in use, contains a link, or belongs to another chain.
     """
     genesis = read_genesis(home)
     old_chain_id = chain_id(genesis)
-    with closing(LevelDBStore.open(home / DATA)) as store:
+    with closing(LevelDBStore.open(home / DATA, refuse_links=True)) as store:
         read_identity(store, old_chain_id)  # Raises if the database belongs to another chain.
         database = Database(store, old_chain_id)
         all_keys = database.state.keys(b"")  # The empty prefix matches every key.

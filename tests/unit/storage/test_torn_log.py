@@ -181,6 +181,23 @@ def test_a_torn_manifest_is_rejected(tmp_path: Path) -> None:
     assert_rejected_unchanged(tmp_path, manifest)
 
 
+@pytest.mark.parametrize("current", ["../1.log", "link/1.log"])
+def test_a_path_in_current_changes_nothing_outside_the_database(
+    tmp_path: Path, current: str
+) -> None:
+    data = tmp_path / "data"
+    write_values(data, [SMALL])
+    (data / "link").symlink_to(tmp_path)
+    (data / "CURRENT").write_text(current + "\n")
+    victim = tmp_path / "1.log"
+    content = b"another program's log\n" * 5000
+    victim.write_bytes(content)
+    with raises_storage_error("store_corrupt"):
+        LevelDBStore.open(data)
+    assert set(tmp_path.iterdir()) == {data, victim}
+    assert victim.read_bytes() == content
+
+
 def test_nothing_is_cut_if_another_process_takes_the_lock_first(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
