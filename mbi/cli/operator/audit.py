@@ -91,8 +91,8 @@ NOT_CHECKED_IN_HOME: Final = (
     "proposals, view certificates, evidence and unexecuted blocks"
 )
 NOT_CHECKED_IF_PRUNED: Final = (
-    "holders, accounts' lists of settlements, totals, running balances, scheduled validator sets, "
-    "the history tree, and the results below first_height"
+    "holders, accounts' lists of orders and settlements, totals, locked amounts, running balances, "
+    "scheduled validator sets, the history tree, and the results below first_height"
 )
 NOT_CHECKED_IF_UNCERTIFIED: Final = "the state and the results of the last blocks"
 CHECKPOINT_ADVICE: Final = (

@@ -177,7 +177,7 @@ ROWS: Final = {
     "location": Row(b"t", delete, "indexes", "indexes"),
     "topic": Row(schema.ACCOUNT_TOPIC_PREFIX, put(b""), "indexes", "indexes"),
     "supply": Row(schema.SUPPLY_PREFIX, flip_last_bit, pruned="totals"),
-    "locked amount": Row(schema.LOCKED_PREFIX, flip_last_bit, pruned="totals"),
+    "locked amount": Row(schema.LOCKED_PREFIX, flip_last_bit, pruned="locked amounts"),
     "holder": Row(b"a", delete, pruned="holders"),
     "balance": Row(b"s" + Holding.prefix, flip_last_bit),
     "idempotency log": Row(b"l", flip_last_bit),
