@@ -634,11 +634,15 @@ def _compare_records(
     if certificate is not None:
         CERTIFICATES.put(expected, height_key, certificate)
 
-    found = {key: store.get(key) for key in expected.changes}
+    # In crafted files, a lookup and a scan can find different values for one key.
+    looked_up = {key: store.get(key) for key in expected.changes}
+    scanned: dict[bytes, bytes | None] = {}
     next_key = encode_height(height + 1)
     for table in _RESULT_TABLES:
-        found.update(store.iterate(table.prefix + height_key, table.prefix + next_key))
-    for key, value in found.items():
+        # A key that the scan omits keeps the value None.
+        scanned.update({key: None for key in expected.changes if key.startswith(table.prefix)})
+        scanned.update(store.iterate(table.prefix + height_key, table.prefix + next_key))
+    for key, value in (*looked_up.items(), *scanned.items()):
         if value != expected.changes.get(key):
             raise Mismatch(
                 f"records of block {height}: the entry with the key {key.hex()} is missing, "

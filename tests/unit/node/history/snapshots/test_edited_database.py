@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import struct
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
@@ -19,12 +20,13 @@ from ledger.values import DAY_MS, ZERO_DIGEST, Height, encode
 from node.home.directory import DATA, Database
 from storage import schema
 from storage.chain import put_receipts
-from storage.kv import MemoryStore
+from storage.kv import HIGHEST_KEY, LOWEST_KEY, MemoryStore
 from storage.leveldb import LevelDBStore
 from storage.pruning import Pruner
 from storage.schema import EXECUTED, SPAN_HEIGHTS, Table, encode_height
 from tests.support.chain import Chain, write_batch
 from tests.support.operations import pay
+from tests.support.torn_writes import append_batch
 from tests.unit.mbi.commands import Outcome, mbi
 from tests.unit.node.history.snapshots.conftest import (
     add_activity,
@@ -62,12 +64,16 @@ def prune_first_span(chain: Chain) -> Entries:
     return contents(chain.store)
 
 
-def audit(home: Path, entries: Entries, code: int) -> Outcome:
-    """Write a database to a home, audit it, and assert the exit code."""
+def write_home(home: Path, entries: Entries) -> None:
     (home / "genesis.json").write_bytes(genesis_json(make_genesis_with_everything()))
     with closing(LevelDBStore.create(home / DATA)) as store, write_batch(store) as batch:
         for key, value in entries.items():
             batch.put(key, value)
+
+
+def audit(home: Path, entries: Entries, code: int) -> Outcome:
+    """Write a database to a home, audit it, and assert the exit code."""
+    write_home(home, entries)
     return mbi(f"audit verify {home} --json", code)
 
 
@@ -223,6 +229,7 @@ def test_the_unedited_database_is_verified(
     report = json.loads(audit(tmp_path, honest[kind], code=0).out)
     assert (report["state_verified"], report["state_height"]) == (True, HEAD)
     assert "the directory's own" in report["genesis"]
+    assert ("lists of orders" in report["not_checked"]) == (kind == "pruned")
 
 
 def test_an_honest_snapshot_that_ends_without_a_finalization_passes(
@@ -236,6 +243,36 @@ def test_an_honest_snapshot_that_ends_without_a_finalization_passes(
     report = json.loads(audit(tmp_path, contents(restore(archive.genesis, snapshot)), code=0).out)
     assert report["height"] < report["state_height"] == height
     assert report["state_root"] == archive.steps[height].outcome.state_root.hex()
+
+
+# --- A lookup and a scan that disagree ------------------------------------------------------------
+
+
+@pytest.mark.parametrize("forged_for", ["lookup", "scan"])
+def test_receipts_must_be_right_both_in_a_lookup_and_in_a_scan(
+    honest: dict[str, Entries], tmp_path: Path, forged_for: str
+) -> None:
+    """LevelDB's lookup prefers the newest file, and its scan the greatest sequence number."""
+    entries = honest["archive"]
+    forged = dict(entries)
+    flip_last_bit(forged, FIRST_RECEIPTS)
+    scanned, looked_up = (entries, forged) if forged_for == "lookup" else (forged, entries)
+    write_home(tmp_path, scanned)
+    with closing(LevelDBStore.open(tmp_path / DATA)) as store:
+        store.compact(LOWEST_KEY, HIGHEST_KEY)
+    log = max((tmp_path / DATA).glob("*.log"))
+    log.write_bytes(append_batch(b"", oldest_batch(FIRST_RECEIPTS, looked_up[FIRST_RECEIPTS])))
+    assert FIRST_RECEIPTS.hex() in mbi(f"audit verify {tmp_path}", 5).err
+
+
+def oldest_batch(key: bytes, value: bytes) -> bytes:
+    """Encode a LevelDB batch that has the first sequence number, and puts one entry."""
+    sequence_number = entry_count = put_tag = 1
+    batch = struct.pack("<QIB", sequence_number, entry_count, put_tag)
+    for field in (key, value):
+        high, low = divmod(len(field), 128)
+        batch += bytes([low | 128, high]) + field  # The length is a varint of two bytes.
+    return batch
 
 
 # --- Edits that keep the stored roots consistent --------------------------------------------------
