@@ -167,7 +167,8 @@ class _CertifiedChain:
         """
         if self.blocks_since_finalization:
             raise Mismatch(
-                f"no finalization covers the last {self.blocks_since_finalization} blocks"
+                f"no finalization covers the last {self.blocks_since_finalization} blocks; "
+                "a node that was stopped while catching up must catch up first"
             )
         last_checkpoint = max(self._checkpoints, default=0)
         if last_checkpoint > self.report.epoch:

@@ -155,7 +155,7 @@ def test_a_finalization_covers_the_blocks_below_it(served: ServedChain) -> None:
         served.finalizations[i] = None
     assert served.replay().height == len(served.blocks)
     served.finalizations[-1] = None
-    with pytest.raises(Mismatch, match="no finalization covers the last 6 blocks"):
+    with pytest.raises(Mismatch, match=r"no finalization covers the last 6 blocks.*catch up first"):
         served.replay()
 
 
