@@ -164,6 +164,10 @@ def verify(
     audit checks the indexes, so a statement can omit a payment. On a pruned node, holders, totals
     and running balances are unchecked too.
 
+    Crafted database files can show other data at each opening, so an audit proves nothing about
+    what such a directory later serves or exports. To check another party's chain, run your own
+    observer. An audit of that party's URL with --genesis checks only its blocks.
+
     Exits with code 5 if verification fails.
 
     \b
