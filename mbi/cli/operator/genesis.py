@@ -43,8 +43,8 @@ from node.home.members import Member, read_members
 START_YEARS: Final = range(2020, 2200)
 """The years in which a network may start. Any other year is assumed to be a typo."""
 UNAUDITED_WARNING: Final = (
-    "the export trusts this directory, so each member must audit its own copy with "
-    "`mbi audit verify`"
+    "the export trusts this directory, so export only a database that your own node has written, "
+    "after auditing it with `mbi audit verify`"
 )
 
 _file_argument = click.argument("file", type=PATH)
@@ -136,12 +136,15 @@ def export(
     Exporting the same block height with the same member files and options always gives the same
     chain id.
 
+    The export trusts the directory, so export only a database that your own node has written,
+    after auditing it with `mbi audit verify`. Section 7 of docs/operating.md gives the steps.
+
     A genesis file has at most 1 GiB, which is about 3.4 million idempotency keys. The command fails
     if the state does not fit.
 
     \b
     Example:
-      mbi genesis export chosen ministry.toml bank-one.toml --out next-genesis.json
+      mbi genesis export copy ministry.toml bank-one.toml --out next-genesis.json
     """
     from node.home.directory import export_genesis
 

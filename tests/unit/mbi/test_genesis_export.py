@@ -57,8 +57,10 @@ def test_anchors_are_left_out_only_on_request_and_with_warnings() -> None:
     assert any("pay twice" in warning for warning in again["preview"]["warnings"])
 
 
-def test_the_preview_says_that_the_directory_needs_an_audit() -> None:
-    assert "each member must audit its own copy" in mbi(f"{EXPORT} --out next.json").err
+def test_the_preview_and_the_help_say_which_database_to_export() -> None:
+    advice = "only a database that your own node has written, after auditing it"
+    assert advice in mbi(f"{EXPORT} --out next.json").err
+    assert advice in " ".join(mbi("genesis export --help").out.split())
 
 
 def test_the_date_must_mean_the_same_time_for_all_members() -> None:
