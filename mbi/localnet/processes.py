@@ -26,8 +26,8 @@ from typing import Any, Final, Literal
 import msgspec
 import psutil
 
-from mbi.errors import MbiError, NotReady, OperationFailed, ProcessFailed, Unreachable
-from mbi.localnet.network import NodeEntry
+from mbi.errors import MbiError, NotReady, OperationFailed, ProcessFailed, Unreachable, UsageError
+from mbi.localnet.network import NodeEntry, load_network, lock_directory
 from mbi.sdk.client import Client
 from node import PACKAGE
 
@@ -116,7 +116,9 @@ def _sighup_blocked() -> Iterator[None]:
 def run_nodes(
     nodes: Sequence[NodeEntry], timeout_s: float, on_progress: Callable[[str], None]
 ) -> Iterator[dict[str, subprocess.Popen[bytes]]]:
-    """Run nodes as child processes for the duration of a ``with`` block.
+    """Run a network's nodes as child processes for the duration of a ``with`` block.
+
+    The nodes that ``mbi localnet node add`` has added in the meantime are stopped with them.
 
     Args:
         nodes: The nodes to start.
@@ -138,12 +140,23 @@ def run_nodes(
         yield children
     finally:
         on_progress("stopping the nodes")
-        killed = stop_nodes(nodes)
+        killed = stop_nodes([*nodes, *_added_nodes(nodes)])
         if killed:
             on_progress(f"killed nodes that did not stop in time: {', '.join(killed)}")
         for child in children.values():
             stop_child(child)  # `stop_nodes` misses a child whose pid file was deleted.
         on_progress("all nodes stopped")
+
+
+def _added_nodes(nodes: Sequence[NodeEntry]) -> list[NodeEntry]:
+    """Return the other nodes that the network of these nodes has now."""
+    directory = nodes[0].home_path.parent.parent
+    try:
+        with lock_directory(directory):  # Waits for a command that is just adding a node.
+            network = load_network(directory)
+    except (OSError, UsageError):
+        return []  # The known nodes must stop even if the network's files are gone.
+    return [node for node in network.nodes if node not in nodes]
 
 
 def stop_child(child: subprocess.Popen[bytes]) -> None:

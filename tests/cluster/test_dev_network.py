@@ -123,6 +123,15 @@ def test_killed_node_is_reported_and_the_others_continue(dev: Dev) -> None:
     assert has_ended(restarted["pid"])
 
 
+@pytest.mark.parametrize("dev", ["--empty --validators 1 --observers 0"], indirect=True)
+def test_added_node_is_stopped_too(dev: Dev) -> None:
+    added = mbi_json(f"localnet node add extra --dir {dev.directory} --timeout {DEADLINE_S}")
+    code, _ = dev.stop(signal.SIGINT)
+    assert code == 0, ERRORS.read_text()
+    assert has_ended(added["pid"])
+    assert not dev.directory.exists()
+
+
 @pytest.mark.parametrize("dev", ["--empty --validators 1"], indirect=True)
 def test_killed_supervisor_leaves_no_orphans(dev: Dev) -> None:
     """Nodes exit on their own when the command that started them is gone."""
