@@ -65,6 +65,8 @@ def init(session: Session, /, **options: Any) -> None:
     Run this once before the first start. An existing database is never replaced. All nodes in the
     member files become the node's peers.
 
+    For a test network, use `mbi dev` or `mbi localnet` instead.
+
     \b
     Example:
       mbi node init --home node --genesis genesis.json ministry.toml bank.toml
