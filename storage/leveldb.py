@@ -15,6 +15,7 @@ import os
 import re
 import secrets
 import shlex
+import stat
 import sys
 from contextlib import suppress
 from tempfile import TemporaryDirectory
@@ -195,9 +196,9 @@ class LevelDBStore(KeyValueStore):
 
         Args:
             path: The directory, or a symbolic link to it.
-            refuse_links: Whether to refuse a directory that contains a symbolic link or a special
-                file, such as a device. Opening a database writes to its files, so set this if they
-                may come from someone else.
+            refuse_links: Whether to refuse a directory that contains a symbolic link, a hard link
+                or a special file, such as a device. Opening a database writes to its files, so set
+                this if they may come from someone else.
 
         Raises:
             OpenError: The database is missing, in use, refused or not accessible, or its file
@@ -412,18 +413,23 @@ def _choose_write_buffer_bytes(path: Path) -> int:
 
 
 def _require_no_links(path: Path) -> None:
-    with os.scandir(path) as entries:
-        for entry in entries:
-            # Nothing is written to a subdirectory, such as a volume's lost+found.
-            if entry.is_file(follow_symlinks=False) or entry.is_dir(follow_symlinks=False):
-                continue
-            kind = "a symbolic link" if entry.is_symlink() else "a special file"
-            raise OpenError(
-                "store_unsafe",
-                f"{entry.path} is {kind}, so opening the database could overwrite data outside "
-                "it; nothing was changed. If you made that entry yourself, put the real file in "
-                "its place. To check another party's chain, run your own observer",
-            )
+    for entry in path.iterdir():
+        try:
+            status = entry.lstat()
+        except FileNotFoundError:
+            continue  # A running node has deleted it. Opening then fails with a clear error.
+        is_unshared_file = stat.S_ISREG(status.st_mode) and status.st_nlink <= 1
+        # Nothing is written to a subdirectory, such as a volume's lost+found.
+        if is_unshared_file or stat.S_ISDIR(status.st_mode):
+            continue
+        kind = "a symbolic link" if entry.is_symlink() else "a hard link or a special file"
+        raise OpenError(
+            "store_unsafe",
+            f"{entry} is {kind}, so opening the database could overwrite data outside it; nothing "
+            "was changed. If the link is your own, stop the node, copy `data` and `genesis.json` "
+            "to a new directory with `cp -RL`, and use that one. To check another party's chain, "
+            "run your own observer",
+        )
 
 
 def _open_existing(path: Path) -> plyvel.DB:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 from contextlib import closing
 from pathlib import Path
 from typing import Final
@@ -47,6 +48,17 @@ def test_a_link_to_a_missing_file_is_refused_but_a_node_can_use_it(command: str)
     assert not Path("elsewhere").exists()
     with closing(LevelDBStore.open(DATA)):
         assert Path("elsewhere").exists()
+
+
+def test_a_hard_link_is_refused_and_a_copy_is_safe(command: str) -> None:
+    """Unpacking a tar archive can create a hard link to a file that was there before."""
+    victim = Path("victim")
+    victim.write_text("a key")
+    max(DATA.glob("*.log")).with_suffix(".torn").hardlink_to(victim)
+    assert "is a hard link" in mbi_error(command)
+    shutil.copytree(DATA.rename("linked"), DATA)
+    mbi(command)
+    assert victim.read_text() == "a key"
 
 
 def test_a_special_file_is_refused(command: str) -> None:
