@@ -198,7 +198,8 @@ class LevelDBStore(KeyValueStore):
             path: The directory, or a symbolic link to it.
             refuse_links: Whether to refuse a directory that contains a symbolic link, a hard link
                 or a special file, such as a device. Opening a database writes to its files, so set
-                this if they may come from someone else.
+                this if they may come from someone else. It does not protect against someone who can
+                still write to the directory.
 
         Raises:
             OpenError: The database is missing, in use, refused or not accessible, or its file
