@@ -65,6 +65,9 @@ def init(session: Session, /, **options: Any) -> None:
     Run this once before the first start. An existing database is never replaced. All nodes in the
     member files become the node's peers.
 
+    Never use this command with a key that has voted on this chain, because the validator could
+    vote twice. A node that has lost its data needs `mbi node rejoin` or `mbi node restore`.
+
     For a test network, use `mbi dev` or `mbi localnet` instead.
 
     \b
@@ -84,6 +87,11 @@ def rejoin(session: Session, /, **options: Any) -> None:
     votes, so it starts in quarantine, which only a quorum of the other validators can end. The
     command refuses if the validator set has no such quorum, and warns if too few are voting now. It
     asks the node given with --node, and uses the set in the genesis if that node does not respond.
+
+    If the validator set has ever changed, use `mbi node restore` with the latest checkpoint
+    instead, or retired keys could make a validator vote twice. Use this command then only if no
+    node can send a usable snapshot, and check the node against that checkpoint. A restore is also
+    the way if the chain is long, or if no peer has all of it.
 
     Rejoin only one validator at a time, and wait until it is ready before you rejoin the next one.
 
@@ -111,19 +119,27 @@ def _create_database(
 ) -> None:
     from ledger.validators import ValidatorSet
     from mbi.cli.operator.homes import MemberUpdate, install_genesis, setup_warnings
-    from mbi.cli.operator.recovery import check_recovery
-    from node.home.directory import init_home
+    from mbi.cli.operator.recovery import check_recovery, set_change_warning
+    from node.home.directory import DATA, REJOIN_ADVICE, init_home
     from node.home.members import read_members
 
     warnings = []
+    restore_warning = None
     # The member files are validated now, but are copied only once the database has been created.
     update = MemberUpdate(home, read_members(member_files))
     with install_genesis(home, genesis_file, chain_id) as (genesis, genesis_id):
         if rejoin:
             known_set = ValidatorSet(genesis.validators)
             warnings += check_recovery(session, home, genesis_id, known_set, force=force)
+            restore_warning = set_change_warning(session, home, genesis_id)
         message = init_home(home, rejoin=rejoin)
     update.apply()
+    if restore_warning:
+        warnings.append(restore_warning)
+        message = (
+            f"initialized {home / DATA} for chain {genesis_id}; read the warning about the "
+            f"validator set first. Only if you keep this database, {REJOIN_ADVICE}"
+        )
     if member_files or not rejoin:
         warnings += setup_warnings(home, genesis)
     document = {"home": str(home), "created": True, "chain_id": genesis_id, "warnings": warnings}

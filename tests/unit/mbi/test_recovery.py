@@ -1,4 +1,4 @@
-"""``mbi node rejoin`` syncs the genesis, and warns if the validator may not vote again."""
+"""``mbi node rejoin`` syncs the genesis, and warns if the validator may not vote, or vote twice."""
 
 from __future__ import annotations
 
@@ -14,11 +14,12 @@ from ledger.json_codec import to_json
 from mbi.localnet.genesis import KeySource
 from mbi.pods.trial import trial_files
 from tests.unit.mbi.commands import mbi, mbi_error, mbi_json
-from tests.unit.mbi.fake_node import FakeNode
+from tests.unit.mbi.fake_node import NOT_READY, FakeNode
 
 FILES: Final = trial_files(4, KeySource("s" * 32))
 GENESIS: Final = parse_genesis(FILES.network["genesis.json"].encode())
 ITEM: Final = to_json(GENESIS.validators[0])
+UNKNOWN_SET: Final = "cannot tell whether the validator set has ever changed. If it has, "
 
 
 @pytest.fixture
@@ -58,8 +59,9 @@ def test_the_refusal_is_short_and_names_its_consequence() -> None:
 
 def test_a_home_without_keys_gets_a_warning(home: Path) -> None:
     shutil.rmtree(home / "keys")
-    (warning,) = mbi_json(f"node rejoin --home {home}")["warnings"]
-    assert "cannot tell whether this node is a validator" in warning
+    about_key, about_set = mbi_json(f"node rejoin --home {home}")["warnings"]
+    assert "cannot tell whether this node is a validator" in about_key
+    assert about_set.startswith(UNKNOWN_SET)
 
 
 @pytest.mark.parametrize(
@@ -79,7 +81,65 @@ def test_an_invalid_response_counts_as_no_response(
 ) -> None:
     node.status["chain_id"] = chain_id(GENESIS).hex()
     node.documents[path] = document
-    (warning,) = mbi_json(f"node rejoin --home {home} --node {node.url}")["warnings"]
+    warning, about_set = mbi_json(f"node rejoin --home {home} --node {node.url}")["warnings"]
+    assert about_set.startswith(UNKNOWN_SET)
     assert "cannot tell whether the other validators have a quorum" in warning
     reason = "not a node's response" if path == "/v1/status" else "invalid response"
     assert reason in warning
+
+
+def report_epoch(node: FakeNode, epoch: object) -> None:
+    """Let the node report a network of this chain in which all validators vote."""
+    validators = [to_json(validator) | {"voting": True} for validator in GENESIS.validators]
+    node.status["chain_id"] = chain_id(GENESIS).hex()
+    node.documents["/v1/consensus"] = {"epoch": epoch, "validators": validators}
+
+
+def test_a_validator_is_told_to_restore_after_the_first_epoch(home: Path, node: FakeNode) -> None:
+    report_epoch(node, 1)
+    _, out, err = mbi(f"node rejoin --home {home}")
+    assert "epoch 1, so the validator set may have changed" in err
+    assert f"`mv -T {home}/data {home}/data.empty`" in err
+    assert f"node restore --home {home} --checkpoint EPOCH:HASH URL`" in err
+    assert "Only if you keep this database, start the node" in out
+    shutil.rmtree(home / "data")
+    (warning,) = mbi_json(f"node rejoin --home {home}")["warnings"]
+    assert warning in err
+
+
+def test_an_unchanged_network_and_an_observer_get_no_warning(home: Path, node: FakeNode) -> None:
+    report_epoch(node, 0)
+    assert mbi_json(f"node rejoin --home {home}")["warnings"] == []
+    shutil.rmtree(home / "data")
+    (home / "keys/validator.pem").unlink()
+    report_epoch(node, 1)
+    assert mbi_json(f"node rejoin --home {home}")["warnings"] == []
+
+
+@pytest.mark.parametrize(
+    ("epoch", "status"),
+    [(0, {"ready": False, "state": "starting"}), (0, {"chain_id": "22" * 32}), ("0", {})],
+)
+def test_the_rule_is_a_condition_if_the_node_cannot_tell(
+    home: Path, node: FakeNode, epoch: object, status: dict[str, Any]
+) -> None:
+    report_epoch(node, epoch)
+    node.status |= status
+    node.documents["/readyz/reads"] = NOT_READY
+    assert mbi_json(f"node rejoin --home {home}")["warnings"][-1].startswith(UNKNOWN_SET)
+
+
+@pytest.mark.usefixtures("node")
+def test_force_keeps_the_rule_about_a_changed_set() -> None:
+    mbi("localnet init --dir net --validators 1 --observers 0")
+    shutil.rmtree("net/nodes/gov-1/data")
+    about_quorum, about_set = mbi_json("node rejoin --home net/nodes/gov-1 --force")["warnings"]
+    assert "would never vote again" in about_quorum
+    assert about_set.startswith(UNKNOWN_SET)
+
+
+def test_the_help_names_the_command_to_use_instead() -> None:
+    init, rejoin = (" ".join(mbi(f"node {name} --help").out.split()) for name in ("init", "rejoin"))
+    assert "Never use this command with a key that has voted on this chain" in init
+    assert "`mbi node rejoin` or `mbi node restore`" in init
+    assert "has ever changed, use `mbi node restore` with the latest checkpoint" in rejoin
