@@ -164,6 +164,8 @@ def _add_validators(
     preview.add("Validator set", _compare(_describe_set(current), _describe_set(proposed)))
     if before == after:
         preview.warnings.append("the proposed validator set is the same as the current one")
+    if warning := _rotation_warning(current, proposed):
+        preview.warnings.append(warning)
     if warning := sole_validator_warning(*chamber_sizes(proposed)):
         preview.warnings.append(warning)
     if advice := chamber_size_advice(*chamber_sizes(proposed)):
@@ -172,6 +174,21 @@ def _add_validators(
         validate_next_sizes(current, proposed)
     except SetTooSmall as error:
         preview.warnings.append(f"this change would fail with {error.code}: {error}")
+
+
+def _rotation_warning(current: Sequence[Validator], proposed: Sequence[Validator]) -> str | None:
+    """Return a warning if several nodes would have to switch to another consensus key."""
+    keys_by_node = {item.node_key: item.consensus_key for item in current}
+    staying = [item for item in proposed if item.node_key in keys_by_node]
+    names = [item.name for item in staying if item.consensus_key != keys_by_node[item.node_key]]
+    if len(names) < 2:
+        return None
+    return (
+        f"this change gives {len(names)} validators a new key ({', '.join(sorted(names))}). A node "
+        "loads its new key only when the change takes effect, and if two nodes cannot load theirs, "
+        "the chain can stop until one of them is repaired. Rotate only one validator's key in each "
+        "change: delete this change's file, and propose the rotations one after another"
+    )
 
 
 def _describe_set(validators: Sequence[Validator]) -> dict[str, object]:
