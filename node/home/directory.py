@@ -433,10 +433,15 @@ def read_validator_keys(home: Path, config: NodeConfig, genesis: Genesis) -> tup
     )
 
 
-def export_genesis(home: Path, validators: tuple[Validator, ...], since_ms: int) -> Genesis:
-    """Return the genesis of a new network that starts from the ledger state of a stopped node.
+def export_genesis(
+    home: Path, validators: tuple[Validator, ...], since_ms: int
+) -> tuple[Genesis, tuple[Validator, ...]]:
+    """Build the genesis of a new network that starts from the ledger state of a stopped node.
 
     The arguments after ``home`` are those of ``ledger.genesis.successor_genesis``.
+
+    Returns:
+        The new genesis, and the validators of the old network in the exported state.
 
     Raises:
         TooLarge: The records or the idempotency keys cannot fit into a genesis file.
@@ -453,7 +458,7 @@ def export_genesis(home: Path, validators: tuple[Validator, ...], since_ms: int)
         entries = ((key, database.state.record(key)) for key in all_keys)
         records = ((key, record) for key, record in entries if record is not None)
         head_ms = database.chain.head().header.time_ms
-        return successor_genesis(
+        successor = successor_genesis(
             genesis,
             records,
             head_ms,
@@ -461,3 +466,4 @@ def export_genesis(home: Path, validators: tuple[Validator, ...], since_ms: int)
             idempotency_entries=idempotency_entries(store),
             since_ms=since_ms,
         )
+        return successor, database.state.validators.members

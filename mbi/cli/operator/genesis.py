@@ -32,7 +32,12 @@ from mbi.cli.common.base import (
 )
 from mbi.cli.common.confirm import YES_OPTION, Preview, confirm, terminal_turn
 from mbi.cli.common.output import print_json
-from mbi.cli.operator.genesis_preview import RECORDS_SHOWN_MAX, chamber_sizes, preview_genesis
+from mbi.cli.operator.genesis_preview import (
+    RECORDS_SHOWN_MAX,
+    chamber_sizes,
+    preview_genesis,
+    set_difference_warning,
+)
 from mbi.cli.operator.homes import read_genesis_file
 from mbi.errors import UsageError
 from mbi.localnet.genesis import genesis_account, genesis_hash
@@ -153,11 +158,14 @@ def export(
     if drop_anchors_before is not None:
         since_ms = _parse_time("--drop-anchors-before", drop_anchors_before)
     try:
-        content = export_genesis(home, validators, since_ms)
+        content, old_validators = export_genesis(home, validators, since_ms)
         preview = preview_genesis(content)
         preview.warnings.append(UNAUDITED_WARNING)
         if drop_anchors_before is not None:
             preview.warnings += _dropped_anchor_warnings(since_ms)
+        # This warning comes last, so that it is on the screen when the operator confirms.
+        if warning := set_difference_warning(old_validators, validators):
+            preview.warnings.append(warning)
         _confirm_and_write(session, content, preview, out, yes=yes)
     except TooLarge as error:
         raise UsageError(

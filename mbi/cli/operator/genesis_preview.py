@@ -11,7 +11,7 @@ from __future__ import annotations
 import json
 import time
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Any, Final, get_args, get_origin
 
 from ledger.genesis import Genesis, chain_id
@@ -72,6 +72,28 @@ def describe_validator(validator: Validator) -> dict[str, str]:
         "consensus key": validator.consensus_key.hex(),
         "node key": validator.node_key.hex(),
     }
+
+
+def set_difference_warning(old: Collection[Validator], new: Collection[Validator]) -> str | None:
+    """Name each validator in which an export differs from the old chain, or return None."""
+    before = {item.name: describe_validator(item) for item in old if item not in new}
+    after = {item.name: describe_validator(item) for item in new if item not in old}
+    differences = []
+    for name in sorted(before.keys() | after.keys()):
+        if name not in before:
+            differences.append(f"{name} joins for {after[name]['organisation']}")
+        elif name not in after:
+            differences.append(f"{name} leaves")
+        else:
+            labels = [label for label in after[name] if after[name][label] != before[name][label]]
+            differences.append(f"{name} changes its {' and '.join(labels)}")
+    if not differences:
+        return None
+    return (
+        f"the validators differ from the old chain's: {'; '.join(differences)}. Continue only if "
+        "the members have agreed on each of these changes, because whoever adds or replaces "
+        "validators may be able to stop or control the new chain"
+    )
 
 
 def describe_classes(classes: Iterable[AssetClass]) -> str:

@@ -1,4 +1,4 @@
-"""``mbi genesis export`` on a state that may be too large for a genesis file."""
+"""``mbi genesis export`` on a state that may be too large, or with other validators."""
 
 from __future__ import annotations
 
@@ -7,13 +7,23 @@ from pathlib import Path
 from typing import Final
 
 import pytest
+from msgspec.structs import replace
 
 from ledger.genesis import genesis_json, parse_genesis
 from ledger.instruments.anchors import Anchor, AnchorRecord
+from ledger.validators import Validator
 from ledger.values import DAY_MS, time_text
+from node.home.members import Member, MemberOrganisation, MemberValidator
 from storage.leveldb import LevelDBStore
 from tests.support.chain import Chain
-from tests.support.genesis import GENESIS_TIME_MS, address, make_economy
+from tests.support.genesis import (
+    GENESIS_TIME_MS,
+    address,
+    make_economy,
+    make_key,
+    make_network,
+    validator,
+)
 from tests.support.operations import DOCUMENT
 from tests.unit.mbi.commands import mbi, mbi_error, mbi_json
 
@@ -95,3 +105,54 @@ def test_a_state_that_is_far_too_large_is_not_read_to_its_end(
 
     mbi(f"{EXPORT} {DROP_OLD} --out reduced.json")
     mbi("genesis verify reduced.json")
+
+
+def export_warnings(*validators: Validator) -> list[str]:
+    """Export the home `changed` with member files that list these validators."""
+    files = []
+    for organisation in sorted({item.organisation for item in validators}):
+        own = [item for item in validators if item.organisation == organisation]
+        claims = MemberOrganisation(
+            id=organisation,
+            name=organisation,
+            kind=own[0].chamber.name.lower(),
+            admin_key=make_key(f"admin of {organisation}").public_key.hex(),
+        )
+        nodes = tuple(
+            MemberValidator(
+                name=item.name,
+                node_key=item.node_key.hex(),
+                consensus_key=item.consensus_key.hex(),
+                address="h:1",
+            )
+            for item in own
+        )
+        files.append(f"{organisation}.toml")
+        Path(files[-1]).write_bytes(Member(claims, validators=nodes).encode())
+    Path("next.json").unlink(missing_ok=True)
+    result = mbi_json(f"genesis export changed {' '.join(files)} {DROP_OLD} --out next.json --yes")
+    warnings: list[str] = result["preview"]["warnings"]
+    return warnings
+
+
+def test_the_last_warning_names_each_difference_from_the_current_validators() -> None:
+    Path("changed").mkdir()
+    Path("changed/genesis.json").write_bytes(genesis_json(make_network()))
+    with closing(LevelDBStore.create(Path("changed/data"))) as store:
+        chain = Chain(make_network(), store)
+        chain.change_validators(without=["com-3"])
+        chain.schedule_set_change(validator("gov-8"))
+    gov_1, gov_2, com_1, com_2 = map(validator, ("gov-1", "gov-2", "com-1", "com-2"))
+    usual = export_warnings(gov_1, gov_2, com_1, com_2)
+    assert not any("differ from the old chain" in warning for warning in usual)
+
+    *_, last = export_warnings(
+        gov_1,
+        replace(gov_2, consensus_key=validator("gov-2", 1).consensus_key),
+        replace(com_1, organisation="com-2", node_key=validator("com-9").node_key),
+        replace(validator("gov-8"), organisation="gov-1"),
+    )
+    assert (
+        ": com-1 changes its organisation and node key; com-2 leaves; "
+        "gov-2 changes its consensus key; gov-8 joins for gov-1. "
+    ) in last
