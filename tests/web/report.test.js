@@ -62,12 +62,48 @@ test("the report of an interrupted run gives its figures, and says what was not 
   await page.close();
 });
 
-test("a report with unsent transactions withholds the latency, and draws none", async () => {
-  const file = new URL("unsent.html", reportUrl);
-  const changes = "result.transactions.unsent = 1234;";
+/** Open a copy of the report in which these statements have changed the result. */
+function openChanged(changes) {
+  const file = new URL("changed.html", reportUrl);
   const page = readFileSync(new URL(reportUrl), "utf8").replace("const { parameters,", `${changes} $&`);
   writeFileSync(file, page);
-  const report = await openPage(file.href);
+  return openPage(file.href);
+}
+
+/** Runs in the page. Counts the separate marks, from left to right, that a canvas has in a color. */
+function countMarks(canvas, color) {
+  const hasColor = (x) => {
+    const { data } = canvas.getContext("2d").getImageData(x, 0, 1, canvas.height);
+    return data.some((_, at) => at % 4 === 0 && color.every((value, index) => data[at + index] === value));
+  };
+  const columns = Array.from({ length: canvas.width }, (_, x) => (hasColor(x) ? "#" : " ")).join("");
+  return columns.trim().split(/ {20,}/).filter(Boolean).length;
+}
+
+test("the latency chart shows every value between gaps, and no line across them", async () => {
+  const report = await openChanged(`result.time_series = [40, null, 50, null, null, 45, null, 60].map(
+    (ms) => ({ ...result.time_series[0], latency_ms: { p50: ms, p99: ms } }));`);
+  await report.emulateMedia({ colorScheme: "light" });
+  await report.reload();
+  const colors = { median: [0x1f, 0x5f, 0xd0], p99: [0xb4, 0x5a, 0x00] };
+  for (const medium of ["screen", "paper"]) {
+    const canvas = report.locator(`.${medium}-only canvas`).last();
+    for (const [name, color] of Object.entries(colors)) {
+      assert.equal(await canvas.evaluate(countMarks, color), 4, `${name} on ${medium}`);
+    }
+  }
+  assert.deepEqual(pageErrors, []);
+  await report.close();
+});
+
+test("the report says when a run is too short for charts", async () => {
+  const report = await openChanged("result.time_series.length = 1;");
+  assert.match(await report.locator("main").innerText(), /too short for charts/);
+  await report.close();
+});
+
+test("a report with unsent transactions withholds the latency, and draws none", async () => {
+  const report = await openChanged("result.transactions.unsent = 1234;");
   const text = await report.locator("body").innerText();
   assert.match(text, /Median latency\s+withheld.*Throughput over time.*1,234 never sent/s);
   assert.doesNotMatch(text, /Latency over time/);
