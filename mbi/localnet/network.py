@@ -22,6 +22,7 @@ import os
 import re
 import shlex
 import socket
+import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address
@@ -57,6 +58,7 @@ The Docker image creates a home directory for each of these nodes in advance.
 SUGGESTED_PORT_OFFSET: Final = 2000
 """If a port is in use, the error message suggests that port plus this offset. The offset exceeds
 the range of ports that the largest network uses."""
+LOCK_POLL_INTERVAL_S: Final = 0.05
 NETWORK_FILE: Final = "network.json"
 NODE_NAME: Final = re.compile(r"[a-z][a-z0-9-]{0,31}")
 """Valid node names. A name is used as a directory name."""
@@ -424,6 +426,20 @@ def lock_directory(directory: Path) -> Iterator[None]:
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX)
         yield
+    finally:
+        os.close(descriptor)
+
+
+def wait_until_unlocked(directory: Path, timeout_s: float) -> None:
+    """Wait until no command holds :func:`lock_directory`, but at most ``timeout_s`` seconds."""
+    deadline_s = time.monotonic() + timeout_s
+    descriptor = os.open(directory, os.O_RDONLY)
+    try:
+        while time.monotonic() < deadline_s:
+            with suppress(BlockingIOError):
+                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                return
+            time.sleep(LOCK_POLL_INTERVAL_S)
     finally:
         os.close(descriptor)
 

@@ -27,12 +27,14 @@ import msgspec
 import psutil
 
 from mbi.errors import MbiError, NotReady, OperationFailed, ProcessFailed, Unreachable, UsageError
-from mbi.localnet.network import NodeEntry, load_network, lock_directory
+from mbi.localnet.network import NodeEntry, load_network, wait_until_unlocked
 from mbi.sdk.client import Client
 from node import PACKAGE
 
 STOP_GRACE_S: Final = 8.0
 """Time between SIGTERM and SIGKILL. A healthy node stops within 5 s."""
+ADD_NODE_WAIT_S: Final = 5.0
+"""How long a network that ends waits for a command that is adding a node, and may be suspended."""
 POLL_INTERVAL_S: Final = 0.05
 """Interval for checking whether a node has become ready or has exited."""
 QUERY_TIMEOUT_S: Final = 2.0
@@ -152,8 +154,8 @@ def _added_nodes(nodes: Sequence[NodeEntry]) -> list[NodeEntry]:
     """Return the other nodes that the network of these nodes has now."""
     directory = nodes[0].home_path.parent.parent
     try:
-        with lock_directory(directory):  # Waits for a command that is just adding a node.
-            network = load_network(directory)
+        wait_until_unlocked(directory, ADD_NODE_WAIT_S)
+        network = load_network(directory)  # The file is replaced atomically, so it needs no lock.
     except (OSError, UsageError):
         return []  # The known nodes must stop even if the network's files are gone.
     return [node for node in network.nodes if node not in nodes]

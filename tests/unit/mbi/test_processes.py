@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from mbi.errors import OperationFailed, ProcessFailed, Unreachable, UsageError
 from mbi.localnet import processes
-from mbi.localnet.network import NodeEntry, require_free_ports
+from mbi.localnet.network import NodeEntry, load_network, lock_directory, require_free_ports
 from mbi.localnet.processes import (
     child_environment,
     log_tail,
@@ -32,6 +32,7 @@ from mbi.localnet.processes import (
     wait_ready,
 )
 from storage.leveldb import is_in_use
+from tests.unit.mbi.commands import mbi
 from tests.unit.mbi.fake_node import NOT_READY, FakeNode
 from tests.unit.waiting import DEADLINE_S, wait_until
 
@@ -145,6 +146,20 @@ def test_child_without_a_pid_file_is_still_stopped(
     with run_nodes([entry], DEADLINE_S, print) as children:
         entry.pid_path.unlink()
     assert children["com-3"].returncode == -signal.SIGTERM
+
+
+@pytest.mark.usefixtures("user")
+def test_all_listed_nodes_are_stopped_while_another_command_keeps_the_lock(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    mbi("localnet init --dir net --validators 1 --observers 1")
+    first, added = load_network(Path("net")).nodes
+    use_script_as_node(monkeypatch, SLEEPS)
+    monkeypatch.setattr(processes, "wait_ready", lambda *_: None)
+    monkeypatch.setattr(processes, "ADD_NODE_WAIT_S", 0.1)
+    with lock_directory(Path("net")), run_nodes([first], DEADLINE_S, print) as children:
+        added_child = start_node(added, exit_with_parent=True)
+    assert children[first.name].returncode == added_child.wait(DEADLINE_S) == -signal.SIGTERM
 
 
 def test_killed_node_counts_as_crashed_before_it_is_reaped(
