@@ -108,6 +108,22 @@ def test_result_gives_the_cause_and_last_log_line_of_a_node_that_died(
     assert warning in json.loads((tmp_path / "result.json").read_text())["warnings"]
 
 
+def test_figures_are_printed_with_the_error_if_the_report_cannot_be_saved(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    directory = tmp_path / "report"
+
+    def delete_and_check(benchmark: Benchmark) -> Integrity:
+        directory.rmdir()
+        return check_integrity(benchmark)
+
+    monkeypatch.setattr("mbi.cli.bench.check_integrity", delete_and_check)
+    line = f"bench run --validators 1 --port {free_port(1)} --accounts 5 --report {directory}"
+    result = json.loads(mbi(f"{line} --rate 20 --duration 1 --json", ExitCode.USAGE).out)
+    assert result["transactions"]["succeeded"] > 0
+    assert str(directory) in result["error"]["detail"]
+
+
 def test_exit_of_a_node_is_reported_even_if_the_run_has_no_result(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -79,6 +79,8 @@ class Session:
         """The value of ``--allow-stale``."""
         self.transaction_id: str | None = None
         """The transaction that may have been submitted. An error's JSON document names it."""
+        self.unsaved_result: dict[str, Any] = {}
+        """A result that could not be saved. An error's JSON document includes its fields."""
         self.interruption_advice: str | None = None
         """The message for Ctrl-C, which names the request that may still take effect and says what
         to do. A command sets it before it sends a request that changes the ledger."""
