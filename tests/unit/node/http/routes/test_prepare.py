@@ -47,6 +47,15 @@ def test_signature_of_the_hex_text_is_rejected_with_that_cause(served: Served) -
     assert "hex text" in problem["detail"]
 
 
+def test_missing_signature_is_rejected_with_that_cause(served: Served) -> None:
+    key = key_of(served, "alice")
+    request = {"public_key": key.public_key.hex(), "operations": [transfer(served)]}
+    prepared = served.post("/v1/transactions/prepare", request).document
+    problem = served.api.submit(bytes.fromhex(prepared["prefix"]) + bytes(64)).document
+    assert problem["code"] == "invalid_signature"
+    assert "check that every signer has signed" in problem["detail"]
+
+
 def test_omitted_fields_get_their_defaults(served: Served) -> None:
     asset = {"asset": "issuer/PTS", "name": "Points", "asset_class": "deposit", "decimals": 0}
     operation = {"type": "create_asset", "issuer": served.bob, **asset}
