@@ -134,8 +134,6 @@ def _check_moment(session: Session, query: Mapping[str, str | int | None]) -> No
 def _download_csv(
     session: Session, path: str, query: Mapping[str, str | int | None], file: Path
 ) -> None:
-    if file == Path("-"):
-        raise UsageError("--csv needs the name of a file; to print the statement, omit --csv")
     if file.exists():  # Fail before a long download.
         raise UsageError(f"{file} already exists; choose another name")
     _check_period(session, path, query)

@@ -384,15 +384,25 @@ def expand_tilde(text: str) -> str:
 
 
 class _UserPath(click.Path):
-    """A path whose ``~`` is expanded before click checks it."""
+    """A path whose ``~`` is expanded before click checks it.
+
+    ``-`` means a standard stream, and never a file. It becomes None with ``allow_dash``, and is
+    otherwise refused.
+    """
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        return super().convert(expand_tilde(os.fspath(value)), param, ctx)
+        if value != "-":
+            return super().convert(expand_tilde(os.fspath(value)), param, ctx)
+        if not self.allow_dash:
+            self.fail("standard input or output (-) cannot be used here; give a path", param, ctx)
+        return None
 
 
 EXISTING_DIRECTORY: Final = _UserPath(exists=True, file_okay=False, path_type=Path)
 PATH: Final = _UserPath(path_type=Path)
 """Parameter type for a path that does not have to exist."""
+PATH_OR_STDOUT: Final = _UserPath(path_type=Path, allow_dash=True)
+"""Parameter type for an output file. The value is None for stdout, which ``-`` selects."""
 
 
 def read_file(path: Path, bytes_max: int = 2**24) -> bytes:

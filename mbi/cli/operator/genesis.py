@@ -27,6 +27,7 @@ from ledger.validators import Validator
 from ledger.values import UNIX_EPOCH, TimeMs, time_text
 from mbi.cli.common.base import (
     PATH,
+    PATH_OR_STDOUT,
     LocalGroup,
     Session,
 )
@@ -56,7 +57,9 @@ _file_argument = click.argument("file", type=PATH)
 _members_argument = click.argument(
     "member_files", nargs=-1, required=True, type=PATH, metavar="MEMBER.toml..."
 )
-_out_option = click.option("--out", type=PATH, help="Write to this file instead of stdout.")
+_out_option = click.option(
+    "--out", type=PATH_OR_STDOUT, help="Write to this file instead of stdout (-)."
+)
 
 
 @click.group(cls=LocalGroup)

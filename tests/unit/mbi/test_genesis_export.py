@@ -73,6 +73,11 @@ def test_the_preview_and_the_help_say_which_database_to_export() -> None:
     assert advice in " ".join(mbi("genesis export --help").out.split())
 
 
+def test_a_dash_as_the_file_means_stdout() -> None:
+    assert mbi(f"{EXPORT} --out -").out == mbi(EXPORT).out
+    assert not Path("-").exists()
+
+
 def test_the_date_must_mean_the_same_time_for_all_members() -> None:
     error = mbi_error(f"{EXPORT} --drop-anchors-before 2026-01-01T09:00")
     assert "--drop-anchors-before: '2026-01-01T09:00' must be a date, or a time with" in error

@@ -44,6 +44,32 @@ def test_genesis_does_not_depend_on_order_time_zone_or_addresses() -> None:
         assert "--start" in mbi_error(f"genesis new --network N --start {wrong} a.toml --yes")
 
 
+def test_a_dash_as_the_genesis_file_means_stdout() -> None:
+    line = f"{GENESIS} a.toml b.toml --yes"
+    printed = mbi(f"{line} --out -").out
+    assert printed == mbi(line).out
+    assert not Path("-").exists()
+    mbi(f"{line} --out ./-")
+    assert Path("-").read_text() == printed
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "keys export aa-admin --out -",
+        f"member new cc --kind commercial {new_node('c', 'c:9')} --out -",
+        "audit proof 5b0c --out -",
+        "account statement aa-admin --csv -",
+        "network propose - --remove aa-1",
+        "bench run --report -",
+    ],
+)
+def test_a_dash_is_refused_where_only_a_path_will_do(line: str, tmp_path: Path) -> None:
+    before = set(tmp_path.rglob("*"))
+    assert "(-) cannot be used here; give a path" in mbi_error(line)
+    assert set(tmp_path.rglob("*")) == before
+
+
 def test_genesis_shows_every_claim_and_is_written_only_after_confirmation() -> None:
     asked = mbi(f"{GENESIS} a.toml b.toml --out g.json", 2).err
     assert not Path("g.json").exists()
