@@ -119,9 +119,10 @@ def test_the_marker_counts_starts_and_votes_as_readable_json(home: Home) -> None
 def test_only_rejoin_recreates_a_database_while_a_marker_exists(home: Home) -> None:
     """The new database starts in quarantine."""
     home.start()
-    for rejoin in (False, True):
-        with raises_storage_error("store_exists"):
-            home.create(rejoin=rejoin)
+    with raises_storage_error("store_exists", f"node peers --home {home.path} MEMBER.toml"):
+        home.create()
+    with raises_storage_error("store_exists", "move the directory elsewhere"):
+        home.create(rejoin=True)
     shutil.rmtree(home.data)
     with raises_storage_error("store_missing", "section 5"):
         home.start()

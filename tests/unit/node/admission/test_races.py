@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
-from unittest.mock import Mock
+from unittest.mock import ANY, Mock
 
 import pytest
 from msgspec.structs import replace
@@ -76,6 +76,10 @@ class Race:
         window_ms = self.core.state.parameters.validity_window_ms
         self.core.now_ms = lambda: TimeMs(self.until_ms - window_ms - 1)
 
+    def set_the_clock_back_to_the_window(self) -> None:
+        window_ms = self.core.state.parameters.validity_window_ms
+        self.core.now_ms = lambda: TimeMs(self.until_ms - window_ms)
+
     def admit_a_copy_and_set_the_clock_back(self) -> None:
         self.core.mempool.add(self.transaction, "gov-1", self.core.now_ms())
         self.set_the_clock_back()
@@ -88,6 +92,9 @@ class Race:
 
     def lower_the_block_size(self) -> None:
         self._set_parameters(block_bytes_max=len(self.transaction.wire) - 1)
+
+    def lower_the_size_to_the_transaction(self) -> None:
+        self._set_parameters(transaction_bytes_max=len(self.transaction.wire))
 
     def _set_parameters(self, **changes: int) -> None:
         change = SetParameters(replace(self.core.state.parameters, **changes))
@@ -137,6 +144,38 @@ async def test_a_client_gets_the_result_that_holds_after_the_check(
     (result,) = await submission
     assert (result.code or result.status) == expected
     assert race.core.mempool.weight == (race.transaction.weight if event in PENDING else 0)
+
+
+@pytest.mark.parametrize(
+    "reach_limit",
+    [
+        Race.reach_the_expiry,
+        Race.set_the_clock_back_to_the_window,
+        Race.lower_the_size_to_the_transaction,
+    ],
+)
+async def test_the_authority_is_not_checked_again_exactly_at_a_limit(
+    race: Race, reach_limit: Callable[[Race], None]
+) -> None:
+    def replace_the_key_and_reach_the_limit(race: Race) -> None:
+        race.replace_the_key()
+        reach_limit(race)
+
+    submission = asyncio.create_task(race.admission.submit([race.transaction.wire]))
+    await race.overtake(replace_the_key_and_reach_the_limit)
+    (result,) = await submission
+    assert result.status == "accepted"
+
+
+async def test_a_client_that_loses_the_race_is_charged_the_full_weight(
+    race: Race, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    charge = Mock()
+    monkeypatch.setattr(WasteBudget, "charge", charge)
+    submission = asyncio.create_task(race.admission.submit([race.transaction.wire]))
+    await race.overtake(Race.expire)
+    await submission
+    charge.assert_called_once_with(ANY, race.transaction.weight)
 
 
 @pytest.mark.parametrize("event", UNFIT)
