@@ -138,11 +138,14 @@ def set_change_warning(session: Session, home: Path, chain_id: str) -> str | Non
 def _ask_for_epoch(session: Session, chain_id: str) -> int | None:
     """Return an epoch that the chain has reached, or None if the session's node cannot tell."""
     with suppress(MbiError, KeyError, TypeError):
-        if session.view.require_node()["chain_id"] == chain_id:
-            epoch = session.client().get("/v1/consensus")["epoch"]
-            # A node that is behind or cut off may have missed the first change.
-            if isinstance(epoch, int) and (epoch > 0 or stale_reason(session) is None):
-                return epoch
+        status = session.view.require_node()
+        epoch = session.client().get("/v1/consensus")["epoch"]
+        if status["chain_id"] != chain_id or not isinstance(epoch, int):
+            return None
+        # A node that is behind or cut off may have missed the first change.
+        is_current = status.get("state") != "cut_off" and stale_reason(session) is None
+        if epoch > 0 or is_current:
+            return epoch
     return None
 
 

@@ -118,14 +118,20 @@ def test_an_unchanged_network_and_an_observer_get_no_warning(home: Path, node: F
 
 @pytest.mark.parametrize(
     ("epoch", "status"),
-    [(0, {"ready": False, "state": "starting"}), (0, {"chain_id": "22" * 32}), ("0", {})],
+    [
+        (0, {"ready": False, "state": "starting"}),
+        (0, {"ready": False, "state": "cut_off"}),
+        (0, {"chain_id": "22" * 32}),
+        ("0", {}),
+    ],
 )
 def test_the_rule_is_a_condition_if_the_node_cannot_tell(
     home: Path, node: FakeNode, epoch: object, status: dict[str, Any]
 ) -> None:
     report_epoch(node, epoch)
     node.status |= status
-    node.documents["/readyz/reads"] = NOT_READY
+    # A node that is cut off still serves reads for a minute.
+    node.documents["/readyz/reads"] = NOT_READY if status.get("state") == "starting" else {}
     assert mbi_json(f"node rejoin --home {home}")["warnings"][-1].startswith(UNKNOWN_SET)
 
 
