@@ -18,7 +18,7 @@
 #   MBI_BUILD_NETWORK                               Docker network of the build
 #
 # Use it for development only. Here one service creates all keys, whereas in production each organisation creates its
-# own; see docs/operating.md.
+# own; see docs/operating/founding.md.
 
 x-hardened: &hardened
   image: ${MBI_IMAGE:-mbi-node:0.1.0}
@@ -38,7 +38,8 @@ x-hardened: &hardened
 x-node: &node
   <<: *hardened
   # Docker also restarts after exit code 2, when a restart cannot help, so the attempts are limited. After a reboot,
-  # `docker compose up -d` brings the nodes back. Do not use this policy in production; see docs/operating.md.
+  # `docker compose up -d` brings the nodes back. Do not use this policy in production; see
+  # docs/operating/running.md#containers.
   restart: on-failure:5
   # A node normally stops within five seconds.
   stop_grace_period: 15s

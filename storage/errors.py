@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 READ_RECOVERY_GUIDE: Final = (
-    "read section 5 of docs/operating.md before you put back or replace any file: a wrong step can "
+    "read docs/operating/lost-data.md before you put back or replace any file: a wrong step can "
     "make a validator vote twice"
 )
 """Ends a message about a lost or unusable database. It names no step, because each has conditions

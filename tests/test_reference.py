@@ -141,7 +141,8 @@ def test_tasks_in_documents_exist(page: Path) -> None:
 
 
 def test_operating_guide_lists_exactly_the_settings_that_exist() -> None:
-    rows = re.findall(r"^\| (`\w+\.\w+`.*?) \|", (DOCS / "operating.md").read_text(), re.MULTILINE)
+    page = (DOCS / "operating" / "configuration.md").read_text()
+    rows = re.findall(r"^\| (`\w+\.\w+`.*?) \|", page, re.MULTILINE)
     sections = ((name, type(getattr(NodeConfig(), name))) for name in NodeConfig.__struct_fields__)
     settings = {f"{name}.{key}" for name, kind in sections for key in kind.__struct_fields__}
     assert set(re.findall(r"`([\w.]+)`", " ".join(rows))) == settings
@@ -178,10 +179,11 @@ def test_second_paste_neither_extends_nor_submits_an_existing_draft() -> None:
 def test_commands_have_no_comments_unless_their_guide_prepares_zsh() -> None:
     """By default, an interactive zsh passes ``#`` and the following words to the command."""
     blocks = list(_shell_blocks())
-    for name in ("docs/guide/README.md", "docs/operating.md"):
+    for name in ("docs/guide/README.md", "docs/operating/README.md"):
         assert (name, "    setopt interactivecomments\n") in blocks
     for name, block in blocks:
         for comment in re.findall(r"(?:^| )#.*", block, re.MULTILINE):
             names_error = name.startswith("docs/guide/") and comment.startswith(" # fails with: ")
-            names_member = name == "docs/operating.md" and re.fullmatch(r" ?# [a-z, -]+:", comment)
+            is_operating = name.startswith("docs/operating/")
+            names_member = is_operating and re.fullmatch(r" ?# [a-z, -]+:", comment)
             assert names_error or names_member, f"{name}: {comment}"

@@ -71,10 +71,10 @@ networkPolicy:
   validatorClients: []
 
 validator:
-  # Sections of config.toml, such as {storage: {retention_s: 604800}}. See section 2 of docs/operating.md.
+  # Sections of config.toml, such as {storage: {retention_s: 604800}}. See docs/operating/configuration.md.
   config: {}
   # These requests suit a trial. In production, request 2 CPUs and as much memory as the limit. The state cache takes a
-  # quarter of the limit, up to 900 MiB. Section 1 of docs/operating.md shows how memory and disk use grow.
+  # quarter of the limit, up to 900 MiB. docs/operating/planning.md shows how memory and disk use grow.
   resources:
     requests: {cpu: 100m, memory: 256Mi}
     limits: {memory: 2Gi}

@@ -1,5 +1,5 @@
 # Alerts for an MBI network. Each node reports its view of the whole network, so an organisation that scrapes only its own
-# node also learns about problems of other validators. docs/operating.md has a runbook entry for each alert.
+# node also learns about problems of other validators. docs/operating/alerts.md has a runbook entry for each alert.
 # Alerts about the network combine the views of all nodes of a job, so one job must contain only one network.
 groups:
   - name: mbi
@@ -11,7 +11,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is not responding"
-          runbook: docs/operating.md#mbinodedown
+          runbook: docs/operating/alerts.md#mbinodedown
 
       # This covers every reason for which /readyz fails, including those without an alert of their own.
       - alert: MbiNodeNotReady
@@ -20,14 +20,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is not ready; its /readyz gives the reason"
-          runbook: docs/operating.md#mbinodenotready
+          runbook: docs/operating/alerts.md#mbinodenotready
 
       - alert: MbiNodeHalted
         expr: mbi_node_state{state="halted"} == 1
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has detected a safety violation and left the network"
-          runbook: docs/operating.md#mbinodehalted
+          runbook: docs/operating/alerts.md#mbinodehalted
 
       # The node is not ready beyond this number of blocks. The delay allows it to catch up after a restart.
       - alert: MbiNodeLagging
@@ -36,7 +36,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is {{ $value }} blocks behind the network"
-          runbook: docs/operating.md#mbinodelagging
+          runbook: docs/operating/alerts.md#mbinodelagging
 
       # The node notices a stall within 10 s, also on an idle chain. Scraping and evaluating every 5 s add up to 10 s, so
       # the alert fires within 25 s. The age of the latest block is not used, because an idle chain has old blocks too.
@@ -46,7 +46,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "transactions that are sent to {{ $labels.instance }} cannot become final"
-          runbook: docs/operating.md#mbinofinality
+          runbook: docs/operating/alerts.md#mbinofinality
 
       # A quorum needs more than 2/3 of all validators and half of each chamber. One of these rules has no margin left, or
       # is already broken. The median keeps one node that is cut off from speaking for the network.
@@ -56,7 +56,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "the network has no spare validator: one more failure can stop it, or it has stopped"
-          runbook: docs/operating.md#mbiquorumatrisk
+          runbook: docs/operating/alerts.md#mbiquorumatrisk
 
       # At least half of the nodes find that the validator is missing, or connected without voting.
       - alert: MbiValidatorNotVoting
@@ -65,7 +65,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the validator {{ $labels.validator }} does not vote"
-          runbook: docs/operating.md#mbivalidatornotvoting
+          runbook: docs/operating/alerts.md#mbivalidatornotvoting
 
       # The node compares its clock with the validators' median and with the latest block. The comparison with the clock
       # of Prometheus also finds an error that all nodes share. Its limit is above the scrape timeout.
@@ -78,7 +78,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the clock of {{ $labels.instance }} is wrong"
-          runbook: docs/operating.md#mbiclockoffset
+          runbook: docs/operating/alerts.md#mbiclockoffset
 
       # A single equivocation proves a fault. The counter covers the node's whole uptime, so the alert does not clear itself.
       - alert: MbiEvidence
@@ -86,7 +86,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has evidence that a validator signed two conflicting votes"
-          runbook: docs/operating.md#mbievidence
+          runbook: docs/operating/alerts.md#mbievidence
 
       # A node stops when its disk is full. Alert below 5 GB, or if the current trend fills the disk within a day.
       - alert: MbiDiskLow
@@ -97,4 +97,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of free disk space and may run out soon"
-          runbook: docs/operating.md#mbidisklow
+          runbook: docs/operating/alerts.md#mbidisklow

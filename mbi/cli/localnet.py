@@ -539,7 +539,7 @@ def node_add(session: Session, name: str, network: LocalNetwork) -> None:
 
     The node is an observer until the validators add it to the validator set with `mbi network`.
     This command is for development only. In production, each organisation creates its own keys;
-    see docs/operating.md.
+    see docs/operating/founding.md.
 
     \b
     Example:
@@ -590,7 +590,7 @@ def _warn_of_edited_genesis(output: Output, network: LocalNetwork) -> None:
     if file.exists() and copy.exists() and file.read_bytes() != copy.read_bytes():
         output.warn(
             f"{file} differs from {copy} and has no effect, because the nodes use their own "
-            "copies; to found a network with your own genesis, see docs/operating.md"
+            "copies; to found a network with your own genesis, see docs/operating/founding.md"
         )
 
 

@@ -67,8 +67,8 @@ replacing the database also removes it."""
 REJOIN_ADVICE: Final = (
     "start the node, and wait until its /readyz returns 200 before you recover another validator: "
     "two validators that have lost their votes at the same time can stop the network permanently. "
-    "Do not start this validator's old home or database without reading section 5 of "
-    "docs/operating.md: it could vote twice"
+    "Do not start this validator's old home or database without reading "
+    "docs/operating/lost-data.md: it could vote twice"
 )
 
 
@@ -227,9 +227,10 @@ def require_not_halted(home: Path) -> None:
     if path_exists(marker):
         reason = marker.read_text(errors="replace").strip()
         raise HaltedError(
-            f"this node has halted: {reason}. Find the cause first (see MbiNodeHalted in "
-            f"docs/operating.md). Then replace the database as in section 5 of that guide, or "
-            f"delete {marker} if the cause was not in this node's data"
+            f"this node has halted: {reason}. Find the cause first (see "
+            "docs/operating/alerts.md#mbinodehalted). Then replace the database as in "
+            f"docs/operating/lost-data.md, or delete {marker} if the cause was not in this "
+            "node's data"
         )
 
 

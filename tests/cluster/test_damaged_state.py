@@ -44,6 +44,6 @@ def test_a_restart_repairs_the_leaf_file_but_not_a_missing_record(tmp_path: Path
         assert node.wait_exit() == 2
         last = node.log().splitlines()[-1]
         assert last.startswith("node stopped: store_corrupt: ")
-        assert "section 5" in last
+        assert "docs/operating/lost-data.md" in last
     finally:
         cluster.stop()

@@ -52,7 +52,7 @@ def test_wiped_validator_syncs_from_genesis_and_votes_again(cluster: Cluster) ->
         assert start.returncode == 2
         last = start.stderr.splitlines()[-1]
         assert last.startswith("store_missing:")
-        assert "section 5" in last
+        assert "docs/operating/lost-data.md" in last
         assert mbi_json(f"node init --home {node.home}", 2)["error"]["code"] == "marker_exists"
         assert not (node.home / "data").exists()
 

@@ -145,7 +145,7 @@ def export(
     chain id.
 
     The export trusts the directory, so export only a database that your own node has written,
-    after auditing it with `mbi audit verify`. Section 7 of docs/operating.md gives the steps.
+    after auditing it with `mbi audit verify`. The steps are in docs/operating/lost-quorum.md.
 
     A genesis file has at most 1 GiB, which is about 3.4 million idempotency keys. The command fails
     if the state does not fit.

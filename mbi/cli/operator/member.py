@@ -80,7 +80,7 @@ PASSPHRASE_BYTES: Final = 24
 """Number of random bytes in the generated passphrase of a validator key."""
 
 CONFIG_TEMPLATE: Final = """\
-# The settings of one node. Section 2 of the operating guide describes all of them.
+# The settings of one node. docs/operating/configuration.md describes all of them.
 # An environment variable such as MBI_HTTP__PORT overrides the value in this file.
 
 [node]

@@ -131,7 +131,7 @@ def set_change_warning(session: Session, home: Path, chain_id: str) -> str | Non
         f"In that case, before the first start, run `{move}`, and then `{restore}` with the latest "
         "checkpoint from an operator whom you trust. Only if no node can send a usable snapshot, "
         "keep or put back this database, start the node, and check it against that checkpoint "
-        "(docs/operating.md#replacing-the-database)"
+        "(docs/operating/lost-data.md#replacing-the-database)"
     )
 
 

@@ -43,15 +43,15 @@ def test_exposed_names_include_the_suffix_of_the_metric_type() -> None:
 
 @pytest.mark.parametrize("rule", alerts(), ids=NAMES)
 def test_alert_links_to_its_runbook_entry(rule: dict[str, Any]) -> None:
-    page = (ROOT / "docs" / "operating.md").read_text()
-    assert rule["alert"] in re.findall(r"^### (\w+)$", page, re.MULTILINE)
-    assert rule["annotations"]["runbook"] == f"docs/operating.md#{rule['alert'].lower()}"
+    page = (ROOT / "docs" / "operating" / "alerts.md").read_text()
+    assert rule["alert"] in re.findall(r"^## (\w+)$", page, re.MULTILINE)
+    assert rule["annotations"]["runbook"] == f"docs/operating/alerts.md#{rule['alert'].lower()}"
     assert rule["annotations"]["summary"]
     assert rule["labels"]["severity"] in {"warning", "critical"}
 
 
 def test_every_state_of_a_node_is_documented_and_has_a_label_in_the_explorer() -> None:
-    guide = (ROOT / "docs" / "operating.md").read_text()
+    guide = (ROOT / "docs" / "operating" / "monitoring.md").read_text()
     explorer = (ROOT / "node" / "explorer" / "app.js").read_text()
     for state in get_args(State):
         assert f"`{state}`" in guide

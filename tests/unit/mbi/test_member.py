@@ -131,7 +131,7 @@ def test_a_founder_without_member_files_is_led_to_node_peers() -> None:
     (warning,) = mbi_json("node init --home b --genesis g.json")["warnings"]
     assert re.search("address for aa-1.*`mbi node peers`", warning)
     repeated = mbi_error("node init --home b a.toml b.toml")
-    assert re.search("mbi node peers --home b MEMBER.toml.*section 5", repeated)
+    assert re.search("mbi node peers --home b MEMBER.toml.*lost-data", repeated)
     assert "move the directory" not in repeated
     assert "move the directory elsewhere" in mbi_error("node rejoin --home b --force")
 

@@ -95,7 +95,7 @@ def test_each_damaged_record_is_noticed_when_it_is_read(
         put(store, key, record)
         database = start(chain, tmp_path, store)
         for read in READS.values():
-            with raises_storage_error("store_corrupt", "section 5"):
+            with raises_storage_error("store_corrupt", "docs/operating/lost-data.md"):
                 read(database.state, key)
         with raises_storage_error("store_corrupt"):
             list(database.state.verify_all(database.state_store.records()))
@@ -106,7 +106,7 @@ def test_a_rebuild_rejects_damaged_records(chain: Chain, tmp_path: Path, damage:
     put(chain.store, *DAMAGES[damage](BOB, stored(chain, BOB)))
     (tmp_path / LEAF_FILE).unlink()
     for _ in range(2):  # The second start finds leaves that match the damaged records.
-        with pytest.raises(HomeError, match="section 5"):
+        with pytest.raises(HomeError, match="docs/operating/lost-data"):
             start(chain, tmp_path)
 
 
@@ -201,7 +201,7 @@ def test_a_record_that_is_forged_together_with_its_leaf_is_rejected(
     StateStore(chain.store).build_tree(LeafFile(tmp_path).reset)
     with pytest.raises(InvariantViolation, match="state_leaves"):
         state.get(BOB)
-    with pytest.raises(HomeError, match="section 5"):
+    with pytest.raises(HomeError, match="docs/operating/lost-data"):
         start(chain, tmp_path)
 
 

@@ -96,7 +96,7 @@ def test_an_incomplete_database_is_rejected_and_not_replaced(
         compact_into_table(path)
         single_file(path, lost).unlink()
     before = sorted(tmp_path.rglob("*.ldb"))
-    with raises_storage_error(code, match=f"{reason}.*section 5"):
+    with raises_storage_error(code, match=f"{reason}.*lost-data"):
         LevelDBStore.open(path)
     assert path.exists() is (lost is not None)
     assert sorted(tmp_path.rglob("*.ldb")) == before
@@ -104,7 +104,7 @@ def test_an_incomplete_database_is_rejected_and_not_replaced(
 
 def test_the_advice_for_a_missing_database_is_short_and_conditional(tmp_path: Path) -> None:
     advice = (
-        "If no node has ever run.*any home, run `mbi node init --home .* MEMBER.*section 5.*twice"
+        "If no node has ever run.*any home, run `mbi node init --home .* MEMBER.*lost-data.*twice"
     )
     with pytest.raises(StorageError, match=advice) as raised:
         LevelDBStore.open(tmp_path / "data")
@@ -203,7 +203,7 @@ def test_a_flipped_bit_never_yields_wrong_data(tmp_path: Path, pattern: str) -> 
             assert read_all(copy, reverse=bool(number % 2)) in snapshots, number
         except StoreCorrupt as error:
             errors.append(str(error))
-    assert all(name in message and "section 5" in message for message in errors)
+    assert all(name in message and "docs/operating/lost-data.md" in message for message in errors)
     # Some bits do not affect the result, such as those of the filter and the footer's padding.
     assert len(errors) > FLIPS * 0.9
 

@@ -124,9 +124,9 @@ def test_only_rejoin_recreates_a_database_while_a_marker_exists(home: Home) -> N
     with raises_storage_error("store_exists", "move the directory elsewhere"):
         home.create(rejoin=True)
     shutil.rmtree(home.data)
-    with raises_storage_error("store_missing", "section 5"):
+    with raises_storage_error("store_missing", "docs/operating/lost-data.md"):
         home.start()
-    with raises_storage_error("marker_exists", "section 5"):
+    with raises_storage_error("marker_exists", "docs/operating/lost-data.md"):
         home.create()
     assert not home.data.exists()
     home.create(rejoin=True)
@@ -137,7 +137,7 @@ def test_only_rejoin_recreates_a_database_while_a_marker_exists(home: Home) -> N
     ("identity", "code", "match"),
     [
         ([SCHEMA_VERSION + 1, "anything", {}], "other_schema", "Run the release that wrote it$"),
-        ([SCHEMA_VERSION - 1, "anything", {}], "other_schema", "wrote it. To replace.*section 5"),
+        ([SCHEMA_VERSION - 1, "anything", {}], "other_schema", "wrote it. To replace.*lost-data"),
         ([SCHEMA_VERSION, bytes(32), bytes(16), 0], "wrong_chain", rf"0000.*{CHAIN.hex()}"),
         ([SCHEMA_VERSION, b"short"], "store_corrupt", "identity"),
         ([], "store_corrupt", "identity"),
@@ -160,7 +160,7 @@ def test_a_database_with_a_wrong_identity_is_rejected_and_closed(
 def test_only_the_owner_of_a_database_may_vote_with_it(tmp_path: Path) -> None:
     home = Home(tmp_path)
     home.create(owner=OWNER)
-    with raises_storage_error("wrong_node", f"{OWNER.hex()}.*{STRANGER.hex()}.*section 5"):
+    with raises_storage_error("wrong_node", f"{OWNER.hex()}.*{STRANGER.hex()}.*lost-data"):
         home.start(node_id=STRANGER)
     assert home.start(node_id=None) is None
     assert home.start(node_id=OWNER) is None

@@ -19,7 +19,7 @@ from node.home.config import (
 
 NODE_ID = "ab" * 32
 PEER = f'[[p2p.peers]]\nname = "com-1"\nnode_id = "{NODE_ID}"\n'
-OPERATIONS = Path(__file__).parents[4] / "docs" / "operating.md"
+OPERATIONS = Path(__file__).parents[4] / "docs" / "operating" / "configuration.md"
 
 
 def write(home: Path, text: str) -> Path:

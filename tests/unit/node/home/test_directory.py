@@ -151,7 +151,7 @@ def test_validators_with_swapped_keys_start_only_once_the_keys_are_back(homes: l
     owner, voter = (read_node_key(path).node_id.hex() for path in (one, other))
     assert can_vote_at_once(one)
     swap_keys(one, other)
-    with pytest.raises(OpenError, match=f"{owner}.*{voter}.*vote twice.*read section 5"):
+    with pytest.raises(OpenError, match=f"{owner}.*{voter}.*vote twice.*lost-data"):
         open_home(one)
     swap_keys(one, other)
     assert can_vote_at_once(one)

@@ -428,7 +428,9 @@ def test_only_a_validator_is_warned_about_lost_votes(
         (home / VALIDATOR_KEY).touch()
     printed = mbi(f"node restore --home {home} {file} --trust-validator-changes").out
     assert (REJOIN_ADVICE in printed) is is_validator
-    assert ("old home or database without reading section 5" in printed) is is_validator
+    assert (
+        "old home or database without reading docs/operating/lost-data.md" in printed
+    ) is is_validator
 
 
 def test_a_restored_database_belongs_to_the_node_key_of_its_home(
