@@ -8,7 +8,7 @@ the payee. All of it happens or none of it does, so the banks never owe each oth
 
 A bank must match no memos on the account that signs these payments. The payer chooses the memo, so
 the deposit or the reserves that reach this account would also count as, say, a loan's repayment.
-See "Receiving payments" in docs/api.md.
+See docs/payments.md#receiving-payments.
 
 Each run creates its own central bank, two banks and two customers.
 """

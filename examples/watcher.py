@@ -2,7 +2,7 @@
 
 Usage: watcher.py DATABASE ADDRESS URL...
 
-To match the bookings to orders or to refund them, follow "Receiving payments" in docs/api.md.
+To match the bookings to orders or to refund them, follow docs/payments.md.
 """
 
 import sqlite3

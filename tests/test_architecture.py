@@ -66,12 +66,8 @@ def test_examples_and_guides_use_no_private_package() -> None:
     """Such code would work in the editable installation, but not with the wheel."""
     module = rf"(mbi\.)?{PRIVATE_MODULE}"
     use = re.compile(rf"\bfrom {module} import |(^ *|mbi )import {module}\b|-m {module}\b", re.M)
-    patterns = (
-        "README.md",
-        "docs/*.md",
-        "docs/operating/*.md",
-        "examples/**/*.py",
-        "examples/**/*.md",
-    )
-    files = [file for pattern in patterns for file in ROOT.glob(pattern)]
+    guides = ("README.md", "docs/*.md", "docs/operating/*.md")
+    patterns = (*guides, "examples/**/*.py", "examples/**/*.md")
+    files = {file for pattern in patterns for file in ROOT.glob(pattern)}
+    files.remove(ROOT / "docs/changing-the-ledger.md")  # Its example is a part of the node.
     assert [file for file in files if use.search(file.read_text())] == []

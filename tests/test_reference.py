@@ -125,7 +125,7 @@ def test_reading_list_names_definitions_that_are_in_their_files() -> None:
 def test_constants_and_routes_in_documents_exist(page: Path) -> None:
     text = page.read_text()
     unknown = set(re.findall(r"`([A-Z]+(?:_[A-Z]+)+)`", text)) - WORDS
-    if page.name == "CONTRIBUTING.md":  # It also names the constants of tests.
+    if page.name in ("CONTRIBUTING.md", "changing-the-ledger.md"):  # They name constants of tests.
         for file in (ROOT / "tests" / "unit").rglob("*.py"):
             unknown -= set(re.findall(r"^\w+", file.read_text(), re.MULTILINE))
     assert not unknown
@@ -148,8 +148,8 @@ def test_operating_guide_lists_exactly_the_settings_that_exist() -> None:
     assert set(re.findall(r"`([\w.]+)`", " ".join(rows))) == settings
 
 
-def test_api_guide_receives_payments_by_the_rule_of_the_sdk() -> None:
-    guide = (DOCS / "api.md").read_text()
+def test_guide_receives_payments_by_the_rule_of_the_sdk() -> None:
+    guide = (DOCS / "payments.md").read_text()
     section = guide.partition("## Receiving payments\n")[2].partition("\n## ")[0]
     rows = re.findall(r"^\| `(\w+)` \| (?:`(\w+)` )?\|", section, re.MULTILINE)
     assert {event: payer or None for event, payer in rows} == GIVER_FIELDS

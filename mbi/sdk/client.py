@@ -253,7 +253,7 @@ class Client:
         A deposit comes from a transfer, a mint or a settlement (an atomic exchange). A payment from
         the account itself is left out, for example when a cancelled settlement returns its funds.
         A mint has no payer, so an issuer's mint to itself is a deposit. To match deposits to orders
-        or to refund them, follow "Receiving payments" in ``docs/api.md``.
+        or to refund them, follow ``docs/payments.md``.
 
         Args:
             address: The receiving account.

@@ -1,4 +1,4 @@
-"""The example operation in CONTRIBUTING.md works as it is printed, in a copy of the source."""
+"""The example operation of ``docs/changing-the-ledger.md`` works, in a copy of the source."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def add_example(recipe: str, copy: Path) -> None:
 def test_the_example_operation_runs_on_a_node(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    guide = (ROOT / "CONTRIBUTING.md").read_text()
+    guide = (ROOT / "docs/changing-the-ledger.md").read_text()
     recipe = guide.partition("### Try it")[2].partition("### Merge it")[0]
     add_example(recipe, tmp_path / "copy")
     monkeypatch.setenv("PYTHONPATH", str(tmp_path / "copy"))  # For the node and the commands.
