@@ -25,7 +25,7 @@ READ_RECOVERY_GUIDE: Final = (
     "make a validator vote twice"
 )
 """Ends a message about a lost or unusable database. It names no step, because each has conditions
-that no check can verify, such as that the validator has not voted from another home."""
+that no check can verify, such as that the database is not superseded."""
 
 
 class HistoryPruned(PicklableError):

@@ -68,7 +68,8 @@ REJOIN_ADVICE: Final = (
     "start the node, and wait until its /readyz returns 200 before you recover another validator: "
     "two validators that have lost their votes at the same time can stop the network permanently. "
     "Do not start this validator's old home or database without reading "
-    "docs/operating/lost-data.md: it could vote twice"
+    "docs/operating/lost-data.md#superseded-databases: that database may be superseded, and the "
+    "validator could then vote twice"
 )
 
 

@@ -95,10 +95,11 @@ def rejoin(session: Session, /, **options: Any) -> None:
 
     Rejoin only one validator at a time, and wait until it is ready before you rejoin the next one.
 
-    Never start a node with a database if, since a node last ran with that database, its validator
-    may have voted on this chain from another home (docs/operating/lost-data.md). Until the
-    validator votes again, you can undo this command, but only if that rule allows this home's
-    previous database: stop the node, and move that database back.
+    Never start a node with a database that may be superseded. That is so if, since a node last ran
+    with that database, its validator may have voted on this chain from another home (see
+    docs/operating/lost-data.md#superseded-databases). Until the validator votes again, you can undo
+    this command, but only if it is certain that this home's previous database is not superseded:
+    stop the node, and move that database back.
 
     \b
     Example:

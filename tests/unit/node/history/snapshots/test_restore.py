@@ -429,7 +429,7 @@ def test_only_a_validator_is_warned_about_lost_votes(
     printed = mbi(f"node restore --home {home} {file} --trust-validator-changes").out
     assert (REJOIN_ADVICE in printed) is is_validator
     assert (
-        "old home or database without reading docs/operating/lost-data.md" in printed
+        "lost-data.md#superseded-databases: that database may be superseded" in printed
     ) is is_validator
 
 
