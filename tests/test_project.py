@@ -32,6 +32,7 @@ VULNERABLE_VERSIONS = {"aiohttp": "3.14.3", "msgpack": "1.2.2", "PyNaCl": "1.6.1
 
 DOCUMENTS = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
 RELATIVE_LINK = re.compile(r"\]\((?!https?:)([^)#\s]*)#?([^)\s]*)\)")
+DOCUMENT_PATH = re.compile(r"(?<![\w/.-])(docs/[\w./-]*\w)(?:#([\w-]+))?")
 
 
 def test_vendored_files_have_their_documented_checksums() -> None:
@@ -110,6 +111,35 @@ def test_links_between_documents_resolve(file: Path) -> None:
         target = file.parent / link if link else file
         assert target.exists(), link
         assert not anchor or anchor in _heading_anchors(target), f"{link}#{anchor}"
+
+
+def test_documents_and_headings_that_the_source_names_exist() -> None:
+    """Error messages, help texts, alerts and comments name a page as ``docs/PATH#HEADING``."""
+    packages = ("ledger", "consensus", "storage", "p2p", "node", "mbi")
+    folders = (*packages, "clients", "deploy", "examples", "tools")
+    files = [ROOT / name for name in ("Dockerfile", "Makefile", "docker-compose.yml")]
+    files += [file for folder in folders for file in (ROOT / folder).rglob("*")]
+    pointers = [
+        (file, path, anchor)
+        for file in files
+        if file.is_file() and "__pycache__" not in file.parts
+        for path, anchor in DOCUMENT_PATH.findall(file.read_text(errors="replace"))
+    ]
+    assert any(anchor for _, _, anchor in pointers)
+    for file, path, anchor in pointers:
+        assert (ROOT / path).exists(), f"{file}: {path}"
+        assert not anchor or anchor in _heading_anchors(ROOT / path), f"{file}: {path}#{anchor}"
+
+
+def test_operating_pages_link_to_the_index_and_back() -> None:
+    index = ROOT / "docs" / "operating" / "README.md"
+    pages = set(index.parent.glob("*.md")) - {index}
+    assert pages
+    for page in pages:
+        assert f"]({page.name})" in index.read_text()
+        _, first_paragraph, *_ = page.read_text().split("\n\n")
+        assert "(README.md#safety-rules)" in first_paragraph, page
+        assert "(README.md#conventions)" in first_paragraph, page
 
 
 def test_git_ignores_the_networks_and_keys_that_the_examples_create(tmp_path: Path) -> None:
