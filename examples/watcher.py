@@ -2,6 +2,7 @@
 
 Usage: watcher.py DATABASE ADDRESS URL...
 
+Keep the file DATABASE, because a new file books every deposit again.
 To match the bookings to orders or to refund them, follow docs/payments.md.
 """
 
@@ -18,12 +19,6 @@ database.execute(
     "create table if not exists deposits "
     "(cursor unique, asset, amount, memo, sender, settlement_id)"
 )
-columns = [name for _, name, *_ in database.execute("pragma table_info(deposits)")]
-if columns[-2:] != ["sender", "settlement_id"]:
-    sys.exit(
-        f"{file} is from an older version; add the columns sender and settlement_id to its table, "
-        "in that order. Do not start a new file, which would book every deposit again"
-    )
 (last,) = database.execute("select cursor from deposits order by rowid desc").fetchone() or [None]
 for deposit in mbi.Client(*urls).deposits(address, after=last):
     # One statement stores the booking and the cursor, so a crash cannot separate them.

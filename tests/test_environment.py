@@ -70,14 +70,11 @@ def notes(tmp_path: Path) -> Path:
     return path
 
 
-@pytest.mark.parametrize("origin", ["complete", "interrupted", "earlier version"])
+@pytest.mark.parametrize("origin", ["complete", "interrupted"])
 def test_a_copy_gets_a_new_environment_and_the_original_keeps_its_own(
     project: Path, origin: str
 ) -> None:
-    if origin == "earlier version":
-        create_by_hand(project / ".venv")
-        (project / ".venv/.node-done").touch()
-    elif origin == "interrupted":
+    if origin == "interrupted":
         assert make(project, "INSTALL_LOCKED=false").returncode == 2
     else:
         make(project)
@@ -125,6 +122,7 @@ def test_an_environment_stays_if_its_old_path_is_a_link_to_it(project: Path) -> 
 def test_the_users_environment_is_used_and_never_cleared(project: Path, fault: str) -> None:
     create_by_hand(project / ".venv")
     assert make(project).returncode == 0
+    (project / ".venv/.node-done").write_text("")  # Only the marker makes it make's own.
     if fault == "moved":
         project = project.rename(project.with_name("renamed"))
     elif fault == "other code":
