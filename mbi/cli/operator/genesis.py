@@ -36,8 +36,8 @@ from mbi.cli.common.output import print_json
 from mbi.cli.operator.genesis_preview import (
     RECORDS_SHOWN_MAX,
     chamber_sizes,
+    changed_validators_warning,
     preview_genesis,
-    set_difference_warning,
 )
 from mbi.cli.operator.homes import read_genesis_file
 from mbi.errors import UsageError
@@ -58,7 +58,7 @@ _members_argument = click.argument(
     "member_files", nargs=-1, required=True, type=PATH, metavar="MEMBER.toml..."
 )
 _out_option = click.option(
-    "--out", type=PATH_OR_STDOUT, help="Write to this file instead of stdout (-)."
+    "--out", type=PATH_OR_STDOUT, help="Write to this file. The default, -, means stdout."
 )
 
 
@@ -167,7 +167,7 @@ def export(
         if drop_anchors_before is not None:
             preview.warnings += _dropped_anchor_warnings(since_ms)
         # This warning comes last, so that it is on the screen when the operator confirms.
-        if warning := set_difference_warning(old_validators, validators):
+        if warning := changed_validators_warning(old_validators, validators):
             preview.warnings.append(warning)
         _confirm_and_write(session, content, preview, out, yes=yes)
     except TooLarge as error:

@@ -74,7 +74,9 @@ def describe_validator(validator: Validator) -> dict[str, str]:
     }
 
 
-def set_difference_warning(old: Collection[Validator], new: Collection[Validator]) -> str | None:
+def changed_validators_warning(
+    old: Collection[Validator], new: Collection[Validator]
+) -> str | None:
     """Name each validator in which an export differs from the old chain, or return None."""
     before = {item.name: describe_validator(item) for item in old if item not in new}
     after = {item.name: describe_validator(item) for item in new if item not in old}

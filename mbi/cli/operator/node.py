@@ -90,8 +90,8 @@ def rejoin(session: Session, /, **options: Any) -> None:
 
     If the validator set has ever changed, use `mbi node restore` with the latest checkpoint
     instead, or retired keys could make a validator vote twice. Use this command then only if no
-    node can send a usable snapshot, and check the node against that checkpoint. A restore is also
-    the way if the chain is long, or if no peer has all of it.
+    node can send a usable snapshot, and check the node against that checkpoint. Also use
+    `mbi node restore` if the chain is long, or if no peer has all of it.
 
     Rejoin only one validator at a time, and wait until it is ready before you rejoin the next one.
 
@@ -120,7 +120,7 @@ def _create_database(
 ) -> None:
     from ledger.validators import ValidatorSet
     from mbi.cli.operator.homes import MemberUpdate, install_genesis, setup_warnings
-    from mbi.cli.operator.recovery import check_recovery, set_change_warning
+    from mbi.cli.operator.recovery import check_recovery, restore_instead_warning
     from node.home.directory import DATA, REJOIN_ADVICE, init_home
     from node.home.members import read_members
 
@@ -132,7 +132,7 @@ def _create_database(
         if rejoin:
             known_set = ValidatorSet(genesis.validators)
             warnings += check_recovery(session, home, genesis_id, known_set, force=force)
-            restore_warning = set_change_warning(session, home, genesis_id)
+            restore_warning = restore_instead_warning(session, home, genesis_id)
         message = init_home(home, rejoin=rejoin)
     update.apply()
     if restore_warning:

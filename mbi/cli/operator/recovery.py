@@ -5,7 +5,8 @@ can end (rule RS2 in protocol section 8.12). The check believes the node that it
 because a false response can only cause a needless refusal, or a quarantine that does not end.
 
 A validator that replays the chain can also be misled by the keys of former validators (protocol
-section 10.5), so ``rejoin`` warns unless that node reports that the set has never changed.
+section 10.5), so ``rejoin`` warns unless that node reports that the set has never changed. A
+dishonest node can therefore suppress that warning.
 """
 
 from __future__ import annotations
@@ -104,7 +105,7 @@ def check_recovery(
     return warnings
 
 
-def set_change_warning(session: Session, home: Path, chain_id: str) -> str | None:
+def restore_instead_warning(session: Session, home: Path, chain_id: str) -> str | None:
     """Return a warning if a validator may need ``restore`` in place of ``rejoin``.
 
     Args:
