@@ -79,7 +79,8 @@ class Guard:
         self.floor = floor
         """The sign floor. It never decreases."""
         self.is_disabled = False
-        """Whether all signing is suspended by a quarantine, a halt or the end of the epoch."""
+        """Whether all signing is suspended by a quarantine, a halt, the end of the epoch, or a
+        checkpoint of a later epoch."""
         self._votes: dict[View, dict[VoteKind, Vote]] = {}
         for vote in votes:
             if vote.epoch == epoch and vote.voter == own_index:

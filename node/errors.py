@@ -9,6 +9,7 @@
     ├── KeyFileError      a key file is unusable
     │   └── TokenUnavailable  the hardware that holds the key is absent or has failed
     ├── InvalidSnapshot   a snapshot is forged, truncated or damaged
+    ├── CheckpointMismatch  a chain contradicts a checkpoint, or ends before it
     ├── Mismatch          an audit has found an inconsistency (``node.history.audit``)
     └── FatalError        the process must stop, for example after a failed disk write
 
@@ -73,6 +74,12 @@ class InvalidSnapshot(NodeError):
     """A snapshot is forged, truncated or damaged."""
 
     code = "invalid_snapshot"
+
+
+class CheckpointMismatch(NodeError):
+    """A chain opens the epoch of a checkpoint with another block, or ends before that epoch."""
+
+    code = "checkpoint_mismatch"
 
 
 class HaltedError(NodeError):

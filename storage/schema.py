@@ -91,6 +91,9 @@ is known. It is not part of the identity record, from which an older release wou
 QUARANTINE_KEY: Final = b"m/quarantine"
 """Key of the text that explains why the validator must not vote yet. The key is absent if the
 validator may vote."""
+CHECKPOINTS_KEY: Final = b"m/checkpoints"
+"""Key of the checkpoints with which the database was created, as pairs of an epoch and a block
+hash in ascending order. The key is absent if there are none."""
 HEAD_KEY: Final = b"m/head"
 """Key of the height (8 bytes) of the *head*, which is the last executed block."""
 FIRST_HEIGHT_KEY: Final = b"m/first-height"

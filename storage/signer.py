@@ -47,7 +47,7 @@ import msgspec
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from ledger.values import Digest
+from ledger.values import Digest, Epoch
 from storage.chain import ChainStore
 from storage.errors import (
     READ_RECOVERY_GUIDE,
@@ -57,11 +57,19 @@ from storage.errors import (
 )
 from storage.files import path_exists, sync_path
 from storage.leveldb import LevelDBStore, missing_database_error
-from storage.schema import HEAD_KEY, IDENTITY_KEY, OWNER_KEY, QUARANTINE_KEY, SCHEMA_VERSION, encode
+from storage.schema import (
+    CHECKPOINTS_KEY,
+    HEAD_KEY,
+    IDENTITY_KEY,
+    OWNER_KEY,
+    QUARANTINE_KEY,
+    SCHEMA_VERSION,
+    encode,
+)
 from storage.staging import delete_unfinished_database, staging_directory
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Mapping
     from pathlib import Path
 
     from ledger.block import Header
@@ -76,6 +84,8 @@ REJOIN_REASON: Final = "the database was recreated, so earlier votes may be lost
 """The reason for the quarantine after ``mbi node rejoin`` or ``mbi node restore``."""
 
 _DISK_FULL_ERRNOS: Final = (errno.ENOSPC, errno.EFBIG, errno.EDQUOT)
+
+_StoredCheckpoints = Annotated[list[tuple[Epoch, Digest]], Meta(min_length=1)]
 
 
 class Marker(Struct, frozen=True, forbid_unknown_fields=True):
@@ -165,6 +175,7 @@ def create_database(
     *,
     rejoin: bool,
     owner: bytes | None = None,
+    checkpoints: Mapping[Epoch, Digest] | None = None,
 ) -> None:
     """Create a database with the genesis block, as described in :func:`staged_database`.
 
@@ -176,6 +187,7 @@ def create_database(
         outcome: The result of executing the genesis, which includes the initial state.
         rejoin: Whether the database replaces a lost one. If so, the validator starts in quarantine.
         owner: The node id to which the database belongs, or None if it is not known yet.
+        checkpoints: The trusted hashes of base blocks, by epoch (rule RS3).
 
     Raises:
         OpenError: ``path`` is unusable, a restore from a snapshot is running,
@@ -195,7 +207,7 @@ def create_database(
             f"created. Leave that file in place, and {READ_RECOVERY_GUIDE}",
         )
     with staged_database(path, marker_path, chain_id, owner) as store:
-        initialize_store(store, chain_id, genesis, outcome, rejoin=rejoin)
+        initialize_store(store, chain_id, genesis, outcome, rejoin=rejoin, checkpoints=checkpoints)
 
 
 @contextmanager
@@ -320,9 +332,17 @@ def claim_database(store: KeyValueStore, node_id: bytes) -> bytes:
 
 
 def initialize_store(
-    store: KeyValueStore, chain_id: Digest, genesis: Header, outcome: BlockOutcome, *, rejoin: bool
+    store: KeyValueStore,
+    chain_id: Digest,
+    genesis: Header,
+    outcome: BlockOutcome,
+    *,
+    rejoin: bool,
+    checkpoints: Mapping[Epoch, Digest] | None = None,
 ) -> DatabaseIdentity:
-    """Write the identity record and the genesis block to an empty store, in one batch.
+    """Write the identity record, the checkpoints and the genesis block to an empty store.
+
+    They are one batch, so that a truncated log cannot leave a database without its checkpoints.
 
     Args:
         store: The empty store.
@@ -330,6 +350,7 @@ def initialize_store(
         genesis: Header of the genesis block.
         outcome: The result of executing the genesis, which includes the initial state.
         rejoin: Whether the validator must start in quarantine.
+        checkpoints: The trusted hashes of base blocks, by epoch (rule RS3).
 
     Returns:
         The identity of the new database.
@@ -348,6 +369,8 @@ def initialize_store(
     batch.put(IDENTITY_KEY, encode(identity))
     if rejoin:
         batch.put(QUARANTINE_KEY, REJOIN_REASON.encode())
+    if checkpoints:
+        batch.put(CHECKPOINTS_KEY, encode(sorted(checkpoints.items())))
     ChainStore(store, chain_id).add_genesis(batch, genesis, outcome)
     store.write(batch)
     return identity
@@ -442,6 +465,25 @@ def read_identity(store: KeyValueStore, chain_id: Digest) -> DatabaseIdentity:
             f"defines chain {chain_id.hex()}. Use a separate home directory for each network",
         )
     return identity
+
+
+def read_checkpoints(store: KeyValueStore) -> dict[Epoch, Digest]:
+    """Return the trusted hashes of base blocks with which the database was created, by epoch.
+
+    Raises:
+        StoreCorrupt: The record of the checkpoints is damaged.
+    """
+    data = store.get(CHECKPOINTS_KEY)
+    if data is None:
+        return {}
+    try:
+        pairs = msgspec.msgpack.decode(data, type=_StoredCheckpoints)
+    except msgspec.MsgspecError as error:
+        raise StoreCorrupt(store.path, "the checkpoints", str(error)) from error
+    checkpoints = dict(pairs)
+    if len(checkpoints) < len(pairs):
+        raise StoreCorrupt(store.path, "the checkpoints", "an epoch is repeated")
+    return checkpoints
 
 
 def _new_store_id() -> bytes:

@@ -49,11 +49,10 @@ member:
 restore:
   # A chain below this height is replayed from the genesis instead, so that the node has the complete history.
   minHeight: 100000
-  # Another node that sends snapshots to this cluster, such as "http://10.0.0.7:26101".
+  # Another node that sends snapshots and its latest checkpoint to this cluster, such as "http://10.0.0.7:26101".
   url: ""
   # The latest EPOCH:HASH from `mbi audit checkpoints`. A snapshot from `url` needs it once the validator set has
-  # changed. It applies only to snapshots. A node that fetches the whole chain ignores it, and its source can make it do
-  # so by reporting a short chain; see "Empty and lost volumes" in docs/kubernetes.md.
+  # changed. A node that fetches the whole chain stores it; see "Empty and lost volumes" in docs/kubernetes.md.
   checkpoint: ""
 
 # The address ranges of the cluster's pods. They may download snapshots, and in a trial they have no rate limits.

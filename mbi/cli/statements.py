@@ -117,7 +117,7 @@ def _check_period(session: Session, path: str, query: Mapping[str, str | int | N
     """Require a current node for a statement whose period can still gain blocks."""
     if query["to"] is None and query["to_height"] is None:
         require_current(session)
-    elif stale_reason(session):
+    elif stale_reason(session.client(), session.view.require_node()):
         warn_if_stale(session)
         if session.client().get(path, limit=1, **query)["is_partial"]:
             require_current(session)

@@ -1,7 +1,7 @@
 """``mbi pod``: the commands that the Helm chart runs in its pods (ADR 0047).
 
 A *release* is one installation of the chart. A node's *home* is the directory with its keys,
-configuration and database. A *source* is a running node from which a snapshot can be downloaded.
+configuration and database. A *source* is a running node that supplies a snapshot or a checkpoint.
 
 A validator with a new database may have voted before it lost its old one. It therefore starts in
 *quarantine*: it does not vote until the other validators have reported how far consensus has
@@ -29,6 +29,7 @@ from mbi.cli.common.base import (
     MbiGroup,
     Session,
 )
+from mbi.cli.operator.checkpoints import Checkpoints, ask_for_checkpoints, parse_checkpoints
 from mbi.cli.operator.homes import install_genesis, use_own_node
 from mbi.cli.operator.recovery import check_recovery
 from mbi.cli.operator.restore import restore
@@ -39,9 +40,14 @@ from mbi.pods.trial import store_trial_files, trial_files
 from mbi.results import Json
 from mbi.sdk.client import Client
 from node.home.config import load_config
-from node.home.directory import DATA, init_home, read_genesis
+from node.home.directory import DATA, checkpoint_texts, init_home, read_genesis
 
 POLL_INTERVAL_S: Final = 1.0
+NO_CHECKPOINT_WARNING: Final = (
+    "no source supplied a checkpoint, and restore.checkpoint is not set. If a validator or a "
+    "validator's key has ever changed, retired keys could make this validator vote twice (see "
+    "docs/kubernetes.md#empty-and-lost-volumes)"
+)
 
 _home_option = click.option(
     "--home", type=EXISTING_DIRECTORY, required=True, help="The node's home directory."
@@ -70,9 +76,9 @@ def pod() -> None:
 def prepare(session: Session, name: str, home: Path, mounts: Path) -> None:
     """Assemble the home of the pod NAME, and create its database if there is none.
 
-    The database is restored from a snapshot, or is created empty so that the node fetches the whole
-    chain. In both cases a validator starts in quarantine, so it does not vote at once. Only the
-    founders of a new network skip the quarantine, and only on their first start.
+    The database is restored from a snapshot, or is created with checkpoints so that the node
+    fetches the whole chain. In both cases a validator starts in quarantine, so it does not vote at
+    once. Only the founders of a new network skip the quarantine, and only on their first start.
     """
     own_pod = Pod(name, mounts)
     genesis_file = own_pod.network / "genesis.json"
@@ -109,8 +115,13 @@ def _create_database(
         url = next(iter(sources), None)
         for warning in check_recovery(session, home, chain_id, known_set, url=url, force=True):
             session.output.warn(warning)
-        message = init_home(home, rejoin=True)  # `rejoin` starts the quarantine.
-        session.output.result({"database": "rejoined"}, message)
+        checkpoints = _find_checkpoints(session, list(sources), settings, chain_id)
+        if own_pod.is_validator and not checkpoints:
+            session.output.warn(NO_CHECKPOINT_WARNING)
+        # `rejoin` starts the quarantine.
+        message = init_home(home, rejoin=True, checkpoints=checkpoints)
+        result = {"database": "rejoined", "checkpoints": checkpoint_texts(checkpoints)}
+        session.output.result(result, message)
 
 
 def _find_sources(session: Session, settings: Restore, chain_id: str) -> dict[str, _SourceStatus]:
@@ -135,6 +146,19 @@ def _find_sources(session: Session, settings: Restore, chain_id: str) -> dict[st
     return sources
 
 
+def _find_checkpoints(
+    session: Session, urls: list[str], settings: Restore, chain_id: str
+) -> Checkpoints:
+    """Return ``restore.checkpoint`` and each source's latest. For one epoch, the first one wins."""
+    checkpoints = parse_checkpoints(settings.checkpoints)
+    for url in urls:
+        reported = ask_for_checkpoints(session, url, chain_id)
+        if reported.problem is not None:
+            session.output.note(f"a source supplies no checkpoint: {reported.problem}")
+        checkpoints = reported.latest | checkpoints
+    return checkpoints
+
+
 def _needs_snapshot(status: _SourceStatus, settings: Restore) -> bool:
     """Return whether a source's chain is too long to replay, or its first blocks are pruned."""
     return status.height >= settings.min_height or status.first_height > 0
@@ -151,7 +175,7 @@ def _restore_from_any(session: Session, home: Path, urls: list[str], settings: R
                 restore,
                 source=url,
                 home=home,
-                checkpoints=() if settings.checkpoint is None else (settings.checkpoint,),
+                checkpoints=settings.checkpoints,
                 trust_validator_changes=url in settings.own_urls,
                 force=True,  # The volume is empty, so a refusal would save nothing.
             )

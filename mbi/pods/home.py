@@ -55,7 +55,7 @@ class OwnValidator(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Restore(Struct, frozen=True, forbid_unknown_fields=True):
-    """The settings for restoring an empty volume from another node's snapshot."""
+    """The settings for filling an empty volume, with another node's snapshot or checkpoint."""
 
     own_urls: tuple[str, ...]
     """The URLs of the release's own Services. Their snapshots need no ``checkpoint``."""
@@ -66,7 +66,13 @@ class Restore(Struct, frozen=True, forbid_unknown_fields=True):
     """A node outside the release, which is used if no node of the release is ready."""
     checkpoint: str | None = None
     """A trusted block hash, as ``EPOCH:HASH``. If the validator set has changed, a snapshot from
-    ``url`` needs it, because former validators could have forged the snapshot."""
+    ``url`` needs it, because former validators could have forged the snapshot. A node that fetches
+    the whole chain stores it."""
+
+    @property
+    def checkpoints(self) -> tuple[str, ...]:
+        """``checkpoint`` in the form of the option ``--checkpoint``."""
+        return () if self.checkpoint is None else (self.checkpoint,)
 
 
 class Plan(Struct, frozen=True, forbid_unknown_fields=True):

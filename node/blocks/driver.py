@@ -143,6 +143,7 @@ class Driver:
             sign=None if identity is None else identity.sign,
             verify=self._core.verify,
             epoch=epoch.number,
+            checkpoints=self._core.database.checkpoints,
         )
 
     def _restore(self) -> ports.Restored:

@@ -66,6 +66,7 @@ from ledger.values import (
     Height,
     StrictDecoder,
     Wire,
+    checkpoint_text,
     encode,
 )
 from node.errors import NodeError
@@ -91,7 +92,7 @@ from storage.schema import (
     decode_height,
     encode_height,
 )
-from storage.signer import read_identity
+from storage.signer import read_checkpoints, read_identity
 from storage.state import StateStore, put_state
 
 _RESULT_TABLES: Final = (EXECUTED, CERTIFICATES, RECEIPTS, CHUNK_DIGESTS)
@@ -170,10 +171,11 @@ class _CertifiedChain:
                 f"no finalization covers the last {self.blocks_since_finalization} blocks; "
                 "a node that was stopped while catching up must catch up first"
             )
-        last_checkpoint = max(self._checkpoints, default=0)
-        if last_checkpoint > self.report.epoch:
+        last_epoch = max(self._checkpoints, default=Epoch(0))
+        if last_epoch > self.report.epoch:
+            checkpoint = checkpoint_text(last_epoch, self._checkpoints[last_epoch])
             raise Mismatch(
-                f"the chain ends in epoch {self.report.epoch}, before checkpoint {last_checkpoint}"
+                f"the chain ends in epoch {self.report.epoch}, before checkpoint {checkpoint}"
             )
         self.report.head = self.head_hash.hex()
         self.report.time_ms = self.head_header.time_ms
@@ -430,7 +432,8 @@ def audit_home(home: Path, on_block: Callable[[int], None]) -> Report:
         A summary of the verified chain.
 
     Raises:
-        Mismatch: A block breaks a rule, or stored data differs from the replay.
+        Mismatch: A block breaks a rule, stored data differs from the replay, or the chain
+            contradicts a checkpoint in the database or ends before one.
         HomeError: The genesis file is unusable.
         OpenError: The database cannot be opened, contains a link, or belongs to another chain.
         StoreCorrupt: A record is damaged, or the idempotency keys do not match the state.
@@ -477,7 +480,7 @@ def _verify_head(store: KeyValueStore, chain: ChainStore) -> None:
 def _replay_store(
     genesis: Genesis, store: KeyValueStore, chain: ChainStore, on_block: Callable[[int], None]
 ) -> Report:
-    replay = Replay(genesis)
+    replay = Replay(genesis, read_checkpoints(store))
     head_height = chain.head().height
     for height in range(1, head_height + 1):
         block = _require_block(chain, height)
@@ -505,7 +508,7 @@ def _verify_retained(
     """
     first_height = chain.first_height
     head = chain.head()
-    audit = RetainedHistory(genesis, first_height)
+    audit = RetainedHistory(genesis, first_height, read_checkpoints(store))
     # Pruning keeps the boundary blocks, which lead from the genesis to the current validators.
     for key, executed in EXECUTED.scan(store, encode_height(1), encode_height(first_height)):
         if is_permanent(executed.header):

@@ -20,25 +20,25 @@ starts with an empty database could sign votes that contradict its earlier votes
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import closing
 from functools import cached_property
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from ledger.block import Block
+from ledger.block import Block, block_hash
 from ledger.block_rules import EXPIRY_PERIOD_MS, UsedIds, replay_window_start_ms
 from ledger.crypto import SigningKey
 from ledger.errors import LedgerError
 from ledger.execution import execute_genesis
 from ledger.genesis import Genesis, chain_id, genesis_block, parse_genesis, successor_genesis
 from ledger.merkle import History
-from ledger.records import HOLDING_ASSET_OFFSET, Holding
+from ledger.records import HOLDING_ASSET_OFFSET, EpochRecord, Holding
 from ledger.state import ENCODED_CACHE_BYTES, State
 from ledger.transaction import DecodedTransaction, decode_transaction, peek_expiry_and_id
 from ledger.validators import Validator, ValidatorSet
-from ledger.values import Digest, Epoch, PublicKey, Signature
-from node.errors import HaltedError, HomeError
+from ledger.values import Digest, Epoch, PublicKey, Signature, checkpoint_text
+from node.errors import CheckpointMismatch, HaltedError, HomeError
 from node.home.config import NodeConfig
 from node.home.files import replace_file
 from node.home.keyfiles import open_key, read_key, read_passphrase_file
@@ -51,7 +51,13 @@ from storage.kv import Batch, KeyValueStore
 from storage.leaf_file import LeafFile
 from storage.leveldb import LevelDBStore
 from storage.queries import ChainQueries
-from storage.signer import claim_database, create_database, open_database, read_identity
+from storage.signer import (
+    claim_database,
+    create_database,
+    open_database,
+    read_checkpoints,
+    read_identity,
+)
 from storage.state import StateStore
 from storage.votes import VoteStore
 
@@ -73,7 +79,9 @@ REJOIN_ADVICE: Final = (
 )
 
 
-def init_home(home: Path, *, rejoin: bool) -> str:
+def init_home(
+    home: Path, *, rejoin: bool, checkpoints: Mapping[Epoch, Digest] | None = None
+) -> str:
     """Create a node's database from its genesis file.
 
     Args:
@@ -81,11 +89,14 @@ def init_home(home: Path, *, rejoin: bool) -> str:
         rejoin: Whether the node has lost an earlier database. The node then starts in quarantine:
             it does not vote until the other validators have reported how far consensus has
             advanced. This keeps it from contradicting a vote that was in the lost database.
+        checkpoints: The trusted hashes of base blocks, by epoch. The database keeps them, and the
+            node accepts only a chain with these blocks (rule RS3 in protocol section 8.12).
 
     Returns:
         A message for the operator.
 
     Raises:
+        CheckpointMismatch: The checkpoint of epoch 0 is not that of the genesis.
         HomeError: The genesis file is missing or invalid.
         KeyFileError: The node key exists, but cannot be read.
         OpenError: A database already exists. Also raised if an earlier database was lost and
@@ -93,17 +104,33 @@ def init_home(home: Path, *, rejoin: bool) -> str:
     """
     genesis = read_genesis(home)
     genesis_chain_id = chain_id(genesis)
+    header = genesis_block(genesis)
+    checkpoints = checkpoints or {}
+    first_hash = checkpoints.get(header.epoch)
+    if first_hash is not None and first_hash != block_hash(genesis_chain_id, header):
+        raise CheckpointMismatch(
+            f"the genesis contradicts the checkpoint {checkpoint_text(header.epoch, first_hash)}, "
+            "so no database was created; check that both belong to this network"
+        )
     create_database(
         home / DATA,
         home / MARKER,
         genesis_chain_id,
-        genesis_block(genesis),
+        header,
         execute_genesis(genesis),
         rejoin=rejoin,
         owner=find_node_id(home),
+        checkpoints=checkpoints,
     )
     message = f"initialized {home / DATA} for chain {genesis_chain_id.hex()}"
+    for text in checkpoint_texts(checkpoints):
+        message += f"; stored the checkpoint {text}"
     return f"{message}; {recovery_advice(home)}" if rejoin else message
+
+
+def checkpoint_texts(checkpoints: Mapping[Epoch, Digest]) -> list[str]:
+    """Return each checkpoint as ``EPOCH:HASH``, in ascending order of epochs."""
+    return [checkpoint_text(epoch, checkpoints[epoch]) for epoch in sorted(checkpoints)]
 
 
 def recovery_advice(home: Path) -> str:
@@ -159,12 +186,15 @@ class Database:
 
         Raises:
             HomeError: The stored state does not match the roots of the latest block.
+            StoreCorrupt: A record is damaged.
         """
         self.store = store
         self.chain_id = chain_id
         self.chain = ChainStore(store, chain_id)
         self.queries = ChainQueries(store, self.chain)
         self.votes = VoteStore(store, self.chain)
+        self.checkpoints = read_checkpoints(store)
+        """The trusted hashes of base blocks with which the database was created, by epoch."""
         self.state_store = StateStore(store)
         head = self.chain.head()
         # The history is a Merkle tree with one leaf per block, including the genesis at height 0.
@@ -446,6 +476,7 @@ def export_genesis(
         The new genesis, and the validators of the old network in the exported state.
 
     Raises:
+        CheckpointMismatch: The chain contradicts a checkpoint in the database, or ends before one.
         TooLarge: The records or the idempotency keys cannot fit into a genesis file.
         StoreCorrupt: A record or the log of idempotency keys is damaged.
         HomeError: The genesis file is unusable, or the state is damaged.
@@ -456,6 +487,7 @@ def export_genesis(
     with closing(LevelDBStore.open(home / DATA, refuse_links=True)) as store:
         read_identity(store, old_chain_id)  # Raises if the database belongs to another chain.
         database = Database(store, old_chain_id)
+        _verify_checkpoints(database)
         all_keys = database.state.keys(b"")  # The empty prefix matches every key.
         entries = ((key, database.state.record(key)) for key in all_keys)
         records = ((key, record) for key, record in entries if record is not None)
@@ -469,3 +501,20 @@ def export_genesis(
             since_ms=since_ms,
         )
         return successor, database.state.validators.members
+
+
+def _verify_checkpoints(database: Database) -> None:
+    """Raise ``CheckpointMismatch`` unless the chain has the block of every stored checkpoint."""
+    for epoch, trusted_hash in database.checkpoints.items():
+        record = database.state.record(EpochRecord.key(epoch))
+        if not isinstance(record, EpochRecord):
+            finding = "ends before"
+        elif database.chain.require_executed(record.opened_height).block_hash != trusted_hash:
+            finding = "contradicts"
+        else:
+            continue
+        raise CheckpointMismatch(
+            f"the chain {finding} the stored checkpoint {checkpoint_text(epoch, trusted_hash)}, so "
+            "it may be a fork, and nothing was exported. See "
+            "docs/operating/lost-quorum.md#if-the-members-disagree"
+        )

@@ -10,10 +10,12 @@ from pathlib import Path
 
 import pytest
 
+from node.home.directory import read_genesis
 from tests.cluster.cluster import Cluster, Node, paused
 from tests.cluster.load import RATE, Load
 from tests.cluster.programs import MBI, run
 from tests.cluster.waiting import wait_until
+from tests.support.genesis import first_checkpoint
 from tests.support.torn_writes import append_torn_write, zeroed
 from tests.unit.mbi.commands import mbi, mbi_json
 
@@ -56,7 +58,7 @@ def test_wiped_validator_syncs_from_genesis_and_votes_again(cluster: Cluster) ->
         assert mbi_json(f"node init --home {node.home}", 2)["error"]["code"] == "marker_exists"
         assert not (node.home / "data").exists()
 
-        mbi(f"node rejoin --home {node.home}")
+        mbi(f"node rejoin --home {node.home} --node {witness.entry.http}")
         node.start()
         cluster.wait_caught_up(node)
         wait_until("the quarantine has ended", lambda: is_voting_allowed(node))
@@ -175,9 +177,10 @@ def test_lone_validator_is_refused_and_can_undo_a_forced_recovery(tmp_path: Path
         node.kill()
         data.rename(old)
 
+        checkpoint = first_checkpoint(read_genesis(node.home))
         # Nothing listens on port 1, so the set is then taken from the genesis or the snapshot.
         offline = (
-            "rejoin --node http://127.0.0.1:1",
+            f"rejoin --node http://127.0.0.1:1 --checkpoint {checkpoint}",
             f"restore {snapshot} --node http://127.0.0.1:1",
         )
         for command in (f"rejoin --node {url}", f"restore {url}", *offline):
@@ -197,7 +200,8 @@ def test_lone_validator_is_refused_and_can_undo_a_forced_recovery(tmp_path: Path
 
         observer.kill()
         shutil.rmtree(observer.home / "data")
-        assert mbi_json(f"node rejoin --home {observer.home}")["warnings"] == []
+        result = mbi_json(f"node rejoin --home {observer.home} --node {node.entry.http}")
+        assert (result["checkpoints"], result["warnings"]) == ([checkpoint], [])
 
 
 def truncate_log(data: Path, _: Path) -> None:

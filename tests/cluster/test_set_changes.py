@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import shutil
 import signal
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Final
 
 import pytest
@@ -13,6 +15,7 @@ from tests.cluster.cluster import Cluster, Node
 from tests.cluster.load import Load
 from tests.cluster.membership import Membership, epoch, members, wait_members
 from tests.cluster.waiting import wait_until
+from tests.unit.mbi.commands import mbi, mbi_json
 
 SEED: Final = "set changes"
 RATE: Final = 100
@@ -74,6 +77,38 @@ def test_every_key_is_rotated_without_a_restart(network: Cluster, membership: Me
     assert len(new) == 4
     assert not new & old
     network.assert_equal_chains()
+
+
+def test_a_validator_rejoins_after_a_rotation_only_with_a_true_checkpoint(tmp_path: Path) -> None:
+    with Cluster.build(tmp_path / "net", observers=0) as cluster:
+        cluster.start()
+        node, witness, *_ = cluster.validators
+        Membership(cluster).rotate(node)
+        for validator in cluster.validators:
+            validator.wait_for("/v1/consensus", epoch=1)
+        keys = node.home / "keys"
+        (keys / "validator-next.pem").replace(keys / "validator.pem")
+        node.terminate()
+
+        shutil.rmtree(node.home / "data")
+        false_checkpoint = f"1:{'ab' * 32}"
+        rejoin = f"node rejoin --home {node.home} --checkpoint {false_checkpoint}"
+        mbi(f"{rejoin} --node {witness.entry.http}", 5)
+        mbi(f"{rejoin} --node {node.entry.http}")
+        for _start in range(2):
+            node.start()
+            assert false_checkpoint in node.wait_for("/v1/status", state="halted")["reason"]
+            node.terminate()
+            (node.home / "data/halted").unlink()
+        mbi(f"audit verify {node.home}", 5)
+
+        shutil.rmtree(node.home / "data")
+        result = mbi_json(f"node rejoin --home {node.home} --node {witness.entry.http}")
+        latest = witness.api.get("/v1/epochs")["items"][-1]
+        assert result["checkpoints"] == [f"1:{latest['hash']}"]
+        cluster.start([node])
+        witness.kill()  # The next block needs the vote of the validator that has rejoined.
+        cluster.finalize_one(node)
 
 
 def test_removal_requires_a_quorum_of_the_next_set(

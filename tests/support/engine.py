@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import gc
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from hashlib import sha256, sha512
 from typing import Any, Final, TypeVar
@@ -282,8 +282,10 @@ class DrivenReplica:
         restored: Restored | None = None,
         connect: Iterable[int] | None = None,
         start_ms: int = 0,
+        checkpoints: Mapping[Epoch, Digest] | None = None,
     ) -> None:
         self.net = net
+        self.checkpoints = checkpoints or {}
         self.own_index = own_index
         if own_index is not None and own_index not in net.under_test and net.n > 1:
             net.under_test = [own_index]
@@ -329,6 +331,7 @@ class DrivenReplica:
             sign=None if own_index is None else self._sign,
             verify=verify,
             epoch=net.epoch,
+            checkpoints=self.checkpoints,
         )
 
     def open_epoch(
@@ -433,7 +436,12 @@ class DrivenReplica:
             **changes,
         )
         return DrivenReplica(
-            self.net, self.own_index, restored=restored, connect=(), start_ms=5_000
+            self.net,
+            self.own_index,
+            restored=restored,
+            connect=(),
+            start_ms=5_000,
+            checkpoints=self.checkpoints,
         )
 
     # --- Inspecting effects -----------------------------------------------------------------------

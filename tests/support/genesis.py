@@ -11,11 +11,14 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from ledger.block import block_hash
 from ledger.crypto import SigningKey, sha256
 from ledger.genesis import (
     DEFAULT_PARAMETERS,
     Genesis,
     asset_records,
+    chain_id,
+    genesis_block,
     organisation_records,
     records_by_key,
 )
@@ -220,3 +223,8 @@ def key_of(member: Validator) -> SigningKey:
     keys = [consensus_key(name, n) for name in names(9, 9) for n in range(3)]
     keys.append(make_key(f"{member.organisation} consensus"))
     return next(key for key in keys if key.public_key == member.consensus_key)
+
+
+def first_checkpoint(genesis: Genesis) -> str:
+    """Return the checkpoint of epoch 0 as ``EPOCH:HASH``."""
+    return f"0:{block_hash(chain_id(genesis), genesis_block(genesis)).hex()}"

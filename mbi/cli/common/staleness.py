@@ -12,6 +12,8 @@ import click
 
 from mbi.cli.common.base import Session
 from mbi.errors import NotReady
+from mbi.results import Json
+from mbi.sdk.client import Client
 
 
 def _store_allow_stale(context: click.Context, _: click.Parameter, value: bool) -> None:
@@ -34,7 +36,8 @@ def require_current(session: Session, *, must_be_ready: bool = False) -> None:
         session: The session of a command that has ``ALLOW_STALE_OPTION``.
         must_be_ready: Whether to refuse every node that is not ready, even if it is not stale yet.
     """
-    reason = stale_reason(session, must_be_ready=must_be_ready)
+    status = session.view.require_node()
+    reason = stale_reason(session.client(), status, must_be_ready=must_be_ready)
     if reason and not session.allows_stale:
         raise NotReady(
             f"{reason}; ask another node with --node URL, or add --allow-stale to see this "
@@ -45,7 +48,7 @@ def require_current(session: Session, *, must_be_ready: bool = False) -> None:
 
 def warn_if_stale(session: Session) -> None:
     """If the node is stale, say so on stderr and in the field ``stale`` of the JSON document."""
-    _warn(session, stale_reason(session))
+    _warn(session, stale_reason(session.client(), session.view.require_node()))
 
 
 def _warn(session: Session, reason: str | None) -> None:
@@ -54,12 +57,10 @@ def _warn(session: Session, reason: str | None) -> None:
         session.output.stale_reason = reason
 
 
-def stale_reason(session: Session, *, must_be_ready: bool = False) -> str | None:
-    """Return why the node's answers may be out of date, or None if they are current."""
-    status = session.view.require_node()
+def stale_reason(client: Client, status: Json, *, must_be_ready: bool = False) -> str | None:
+    """Return why a node with this ``/v1/status`` may be out of date, or None if it is current."""
     if status["ready"]:
         return None
-    client = session.client()
     reason = f"node {client.url} may be out of date at block {status['height']}: {status['reason']}"
     if must_be_ready:
         return reason

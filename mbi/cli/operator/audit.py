@@ -8,7 +8,6 @@ with one validator set, and a *checkpoint* is the trusted hash of the block that
 from __future__ import annotations
 
 import json
-import re
 import threading
 from collections import deque
 from collections.abc import Callable
@@ -69,6 +68,7 @@ from mbi.cli.common.effects import describe_fields
 from mbi.cli.common.node_view import OfflineView
 from mbi.cli.common.output import quote
 from mbi.cli.common.staleness import ALLOW_STALE_OPTION, require_current, warn_if_stale
+from mbi.cli.operator.checkpoints import checkpoint_option, parse_checkpoints
 from mbi.cli.operator.homes import read_genesis_file
 from mbi.errors import ApiProblem, ExitCode, IntegrityViolation, UsageError
 from mbi.results import Json
@@ -112,21 +112,12 @@ READ_AHEAD_BLOCKS: Final = 8
 """Number of blocks that an audit downloads at a time, so that it does not wait a round trip for
 each. By default, a node allows an untrusted client 64 requests at a time."""
 
-_CHECKPOINT: Final = re.compile(r"(0|[1-9][0-9]{0,18}):([0-9a-f]{64})", re.ASCII)
-
 _BlockResponse = tuple[Block, Certificate | None, Digest, Digest]
 """Response of ``/v1/blocks/HEIGHT``: block, certificate (if any), state root and receipts root."""
 _block_decoder: Final[msgspec.msgpack.Decoder[_BlockResponse]] = msgspec.msgpack.Decoder(
     _BlockResponse
 )
 
-_checkpoint_option = click.option(
-    "--checkpoint",
-    "checkpoints",
-    multiple=True,
-    metavar="EPOCH:HASH",
-    help="Trusted hash of the block that opened an epoch; see `mbi audit checkpoints`. Repeatable.",
-)
 _optional_genesis_option = click.option(
     "--genesis", type=PATH, help="Trusted genesis file.  [default: download it from the node]"
 )
@@ -140,7 +131,7 @@ def audit() -> None:
 @audit.command(params=[TIMEOUT_OPTION], cls=LocalCommand)
 @click.argument("target", metavar="DIR|URL")
 @_optional_genesis_option
-@_checkpoint_option
+@checkpoint_option
 def verify(
     session: Session, target: str, genesis: Path | None, checkpoints: tuple[str, ...]
 ) -> None:
@@ -149,8 +140,8 @@ def verify(
     Specify the home directory of a stopped node, or the URL of a running node. Every block is
     executed again, and every signature, certificate and Merkle root in it is verified. With a URL,
     use --genesis too, because a dishonest node could otherwise supply a genesis file of its own. A
-    directory is verified against its own genesis file. The output shows the time of the last
-    verified block, and the network may have later ones.
+    directory is verified against its own genesis file, and the checkpoints in its database. The
+    output shows the time of the last verified block, and the network may have later ones.
 
     A node that has pruned its history, or was restored from a snapshot, cannot be replayed. For
     such a node, the command verifies the remaining blocks without executing them, and prints a
@@ -342,7 +333,7 @@ def _require_balance_key(session: Session, account: str, asset_id: str) -> bytes
 @audit.command(params=[ASSET_DECIMALS_OPTION], cls=LocalCommand)
 @click.argument("file", type=PATH)
 @click.option("--genesis", type=PATH, required=True, help="Trusted genesis file.")
-@_checkpoint_option
+@checkpoint_option
 def check(session: Session, file: Path, genesis: Path, checkpoints: tuple[str, ...]) -> None:
     r"""Verify a proof file offline.
 
@@ -548,22 +539,6 @@ def _record_to_json(key: bytes, value: bytes) -> Any:
         return record_to_json(key, msgspec.msgpack.decode(value, type=RECORDS[key[0]]))
     except (KeyError, *DECODING_ERRORS):
         return None
-
-
-def parse_checkpoints(texts: tuple[str, ...]) -> dict[Epoch, Digest]:
-    """Return the hashes in ``EPOCH:HASH`` arguments by epoch, or raise UsageError."""
-    hashes: dict[Epoch, Digest] = {}
-    for text in texts:
-        match = _CHECKPOINT.fullmatch(text)
-        if match is None:
-            raise UsageError(
-                f"invalid checkpoint {text!r}: expected EPOCH:HASH, "
-                "a number and 64 lower-case hex digits"
-            )
-        digest = Digest(bytes.fromhex(match[2]))
-        if hashes.setdefault(Epoch(int(match[1])), digest) != digest:
-            raise UsageError(f"two checkpoints give different hashes for epoch {match[1]}")
-    return hashes
 
 
 def _audit_over_http(

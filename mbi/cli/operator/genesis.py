@@ -148,7 +148,8 @@ def export(
     after auditing it with `mbi audit verify`. The steps are in docs/operating/lost-quorum.md.
 
     A genesis file has at most 1 GiB, which is about 3.4 million idempotency keys. The command fails
-    if the state does not fit.
+    if the state does not fit. It exits with code 5 if the chain contradicts a checkpoint in the
+    database, or ends before one.
 
     \b
     Example:

@@ -22,6 +22,7 @@ from mbi.cli.common.base import (
     Session,
 )
 from mbi.cli.common.confirm import YES_OPTION, confirm, terminal_turn
+from mbi.cli.operator.checkpoints import checkpoint_option, collect_checkpoints, parse_checkpoints
 from mbi.cli.operator.home_options import force_option, home_option, members_argument, setup_options
 from mbi.cli.operator.restore import restore
 from node import PACKAGE
@@ -59,6 +60,7 @@ def start(_: Session, home: Path) -> None:
 
 @node.command(cls=LocalCommand)
 @setup_options
+@checkpoint_option
 def init(session: Session, /, **options: Any) -> None:
     r"""Create the database of a new node, and set its peers.
 
@@ -67,6 +69,10 @@ def init(session: Session, /, **options: Any) -> None:
 
     Never use this command with a key that has voted on this chain, because the validator could
     vote twice. A node that has lost its data needs `mbi node rejoin` or `mbi node restore`.
+
+    Once a validator or a validator's key has changed on an existing chain, add --checkpoint with
+    the last published checkpoint, from an operator whom you trust. Retired keys could otherwise
+    lead the node onto a fork. The command asks no node.
 
     For a test network, use `mbi dev` or `mbi localnet` instead.
 
@@ -79,6 +85,7 @@ def init(session: Session, /, **options: Any) -> None:
 
 @node.command()
 @setup_options
+@checkpoint_option
 @force_option
 def rejoin(session: Session, /, **options: Any) -> None:
     r"""Create an empty database for a node that lost its data.
@@ -88,10 +95,14 @@ def rejoin(session: Session, /, **options: Any) -> None:
     command refuses if the validator set has no such quorum, and warns if too few are voting now. It
     asks the node given with --node, and uses the set in the genesis if that node does not respond.
 
-    If the validator set has ever changed, use `mbi node restore` with the latest checkpoint
-    instead, or retired keys could make a validator vote twice. Use this command then only if no
-    node can send a usable snapshot, and check the node against that checkpoint. Also use
-    `mbi node restore` if the chain is long, or if no peer has all of it.
+    The database stores the latest checkpoint of that node, so that retired keys cannot make a
+    validator vote twice. Ask a node of an operator whom you trust, preferably a voting validator,
+    that was running and connected during the last change of the network. If in doubt, or if the
+    connection could be tampered with, add the last published checkpoint with --checkpoint. Without
+    any checkpoint, the command refuses for a validator, even with --force. It exits with code 5 if
+    the node contradicts --checkpoint.
+
+    Use `mbi node restore` instead if the chain is long, or if no peer has all of it.
 
     Rejoin only one validator at a time, and wait until it is ready before you rejoin the next one.
 
@@ -115,35 +126,41 @@ def _create_database(
     genesis_file: Path | None,
     chain_id: str | None,
     member_files: tuple[Path, ...],
+    checkpoints: tuple[str, ...],
     rejoin: bool,
     force: bool = False,
 ) -> None:
     from ledger.validators import ValidatorSet
     from mbi.cli.operator.homes import MemberUpdate, install_genesis, setup_warnings
-    from mbi.cli.operator.recovery import check_recovery, restore_instead_warning
-    from node.home.directory import DATA, REJOIN_ADVICE, init_home
+    from mbi.cli.operator.recovery import check_recovery
+    from node.home.directory import DATA, checkpoint_texts, init_home, is_observer_home
     from node.home.members import read_members
+    from storage.signer import require_no_database
 
     warnings = []
-    restore_warning = None
+    trusted_hashes = parse_checkpoints(checkpoints)
     # The member files are validated now, but are copied only once the database has been created.
     update = MemberUpdate(home, read_members(member_files))
     with install_genesis(home, genesis_file, chain_id) as (genesis, genesis_id):
         if rejoin:
+            require_no_database(home / DATA)
             known_set = ValidatorSet(genesis.validators)
             warnings += check_recovery(session, home, genesis_id, known_set, force=force)
-            restore_warning = restore_instead_warning(session, home, genesis_id)
-        message = init_home(home, rejoin=rejoin)
+            trusted_hashes, checkpoint_warnings = collect_checkpoints(
+                session, genesis, genesis_id, trusted_hashes, is_observer=is_observer_home(home)
+            )
+            warnings += checkpoint_warnings
+        message = init_home(home, rejoin=rejoin, checkpoints=trusted_hashes)
     update.apply()
-    if restore_warning:
-        warnings.append(restore_warning)
-        message = (
-            f"initialized {home / DATA} for chain {genesis_id}; read the warning about the "
-            f"validator set first. Only if you keep this database, {REJOIN_ADVICE}"
-        )
     if member_files or not rejoin:
         warnings += setup_warnings(home, genesis)
-    document = {"home": str(home), "created": True, "chain_id": genesis_id, "warnings": warnings}
+    document = {
+        "home": str(home),
+        "created": True,
+        "chain_id": genesis_id,
+        "checkpoints": checkpoint_texts(trusted_hashes),
+        "warnings": warnings,
+    }
     session.output.result(document, message)
     for warning in warnings:
         session.output.warn(warning)

@@ -3,27 +3,20 @@
 A validator with a new database starts in *quarantine*, which only a quorum of the other validators
 can end (rule RS2 in protocol section 8.12). The check believes the node that it asks. That is safe,
 because a false response can only cause a needless refusal, or a quarantine that does not end.
-
-A validator that replays the chain can also be misled by the keys of former validators (protocol
-section 10.5), so ``rejoin`` warns unless that node reports that the set has never changed. A
-dishonest node can therefore suppress that warning.
 """
 
 from __future__ import annotations
 
-import shlex
-from contextlib import suppress
 from pathlib import Path
 
 from ledger.errors import InvalidValueError
 from ledger.json_codec import from_json
 from ledger.validators import Validator, ValidatorSet, mask_of
 from mbi.cli.common.base import Session
-from mbi.cli.common.staleness import stale_reason
-from mbi.errors import MbiError, OperationFailed, UsageError, command_line
+from mbi.errors import MbiError, OperationFailed, UsageError
 from mbi.results import Json
 from mbi.sdk.client import Client
-from node.home.directory import DATA, NODE_KEY, is_observer_home, read_node_key
+from node.home.directory import NODE_KEY, is_observer_home, read_node_key
 from storage.errors import READ_RECOVERY_GUIDE
 
 
@@ -103,51 +96,6 @@ def check_recovery(
                 f"{READ_RECOVERY_GUIDE}"
             )
     return warnings
-
-
-def restore_instead_warning(session: Session, home: Path, chain_id: str) -> str | None:
-    """Return a warning if a validator may need ``restore`` in place of ``rejoin``.
-
-    Args:
-        session: The command's session, which selects the running node to ask.
-        home: The node's home directory. An observer is exempt.
-        chain_id: The id of the node's chain, in hex.
-
-    Returns:
-        The warning, or None for an observer and for a network that is still in its first epoch.
-    """
-    if is_observer_home(home):
-        return None
-    epoch = _ask_for_epoch(session, chain_id)
-    if epoch == 0:
-        return None
-    if epoch is None:
-        finding = "cannot tell whether the validator set has ever changed"
-    else:
-        finding = f"the network has reached epoch {epoch}, so the validator set may have changed"
-    move = shlex.join(["mv", "-T", str(home / DATA), str(home / f"{DATA}.empty")])
-    restore = command_line("node", "restore", "--home", home, "--checkpoint", "EPOCH:HASH", "URL")
-    return (
-        f"{finding}. If it has, retired keys could make a validator with this database vote twice. "
-        f"In that case, before the first start, run `{move}`, and then `{restore}` with the latest "
-        "checkpoint from an operator whom you trust. Only if no node can send a usable snapshot, "
-        "keep or put back this database, start the node, and check it against that checkpoint "
-        "(docs/operating/lost-data.md#replacing-the-database)"
-    )
-
-
-def _ask_for_epoch(session: Session, chain_id: str) -> int | None:
-    """Return an epoch that the chain has reached, or None if the session's node cannot tell."""
-    with suppress(MbiError, KeyError, TypeError):
-        status = session.view.require_node()
-        epoch = session.client().get("/v1/consensus")["epoch"]
-        if status["chain_id"] != chain_id or not isinstance(epoch, int):
-            return None
-        # A node that is behind or cut off may have missed the first change.
-        is_current = status.get("state") != "cut_off" and stale_reason(session) is None
-        if epoch > 0 or is_current:
-            return epoch
-    return None
 
 
 def _ask_for_validators(

@@ -26,6 +26,7 @@ import click
 from mbi.cli.common.base import MbiCommand, Session, timeout_option
 from mbi.cli.common.output import Output
 from mbi.cli.common.signals import interrupt_on_signals
+from mbi.cli.operator.checkpoints import CheckpointRequired, checkpoint_option, parse_checkpoints
 from mbi.cli.operator.home_options import force_option, setup_options
 from mbi.errors import IntegrityViolation, NotReady, UsageError, command_line
 from mbi.sdk.client import Client
@@ -45,12 +46,6 @@ RETRY_INTERVAL_S: Final = 5.0
 PROGRESS_INTERVAL_S: Final = 2.0
 
 
-class CheckpointRequired(UsageError):
-    """The validators have changed, so the genesis alone cannot authenticate the snapshot."""
-
-    code = "checkpoint_required"
-
-
 class SnapshotRejected(IntegrityViolation):
     """The snapshot is forged, truncated, damaged, or older than a checkpoint."""
 
@@ -66,13 +61,7 @@ class SnapshotRejected(IntegrityViolation):
 )
 @click.argument("source", metavar="URL|FILE|-")
 @setup_options
-@click.option(
-    "--checkpoint",
-    "checkpoints",
-    multiple=True,
-    metavar="EPOCH:HASH",
-    help="Trusted hash of the block that opened an epoch; see `mbi audit checkpoints`. Repeatable.",
-)
+@checkpoint_option
 @click.option(
     "--trust-validator-changes",
     is_flag=True,
@@ -101,9 +90,9 @@ def restore(
     the time given with --timeout.
 
     The database appears only when it is complete. A restored validator starts in quarantine. The
-    checks and the way to undo the command are those of `mbi node rejoin`. For a new node, pass the
-    genesis and member files with the same options as for `mbi node init`. Exits with code 5 if the
-    snapshot fails verification.
+    checks of the quorum and the way to undo the command are those of `mbi node rejoin`. For a new
+    node, pass the genesis and member files with the same options as for `mbi node init`. Exits with
+    code 5 if the snapshot fails verification.
 
     \b
     Examples:
@@ -111,7 +100,6 @@ def restore(
       mbi node restore --home HOME --checkpoint 3:9f2c... backup.snapshot
     """
     from ledger.validators import ValidatorSet
-    from mbi.cli.operator.audit import parse_checkpoints
     from mbi.cli.operator.homes import MemberUpdate, install_genesis
     from mbi.cli.operator.recovery import check_recovery
     from node.history.snapshots.restore import GenesisBlock, restore_home

@@ -80,7 +80,7 @@ class Consensus(ResponseModel):
     `cut_off`: the node can no longer reach any other validator.
     `needs_snapshot`: the node's peers have pruned the blocks that it needs next.
     `clock_wrong`: the node's clock differs from the validators' or is behind the latest block.
-    `catching_up`: the node is far behind the network.
+    `catching_up`: the node is far behind the network, or has not reached its checkpoint.
     `key_missing`: the node is a validator, but lacks its current consensus key.
     `quarantined`: the node may have lost the record of its votes, and does not vote yet.
     `no_quorum`: too few validators vote.

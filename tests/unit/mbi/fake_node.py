@@ -60,6 +60,13 @@ class FakeNode:
         }
         """Responses by path. A list is paginated, and bytes are sent as the raw HTTP response."""
 
+    def list_epochs(self, *checkpoints: str) -> None:
+        """Respond to ``/v1/epochs`` with these ``EPOCH:HASH`` values, in this order."""
+        pairs = (checkpoint.split(":") for checkpoint in checkpoints)
+        self.documents["/v1/epochs"] = [
+            {"epoch": int(epoch), "hash": text} for epoch, text in pairs
+        ]
+
     def respond(self, target: str, body: bytes) -> bytes:
         path, _, query = target.partition("?")
         if body:

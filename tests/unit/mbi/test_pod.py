@@ -18,11 +18,11 @@ from mbi.localnet.genesis import KeySource
 from mbi.pods.command import should_keep_running
 from mbi.pods.trial import trial_files
 from node.home.config import load_config
-from node.home.directory import OpenHome, read_node_key
+from node.home.directory import OpenHome, checkpoint_texts, read_node_key
 from node.home.members import load_peers
 from storage.errors import OpenError
 from tests.unit.mbi.commands import mbi, mbi_json
-from tests.unit.mbi.fake_node import FakeNode, problem
+from tests.unit.mbi.fake_node import NOT_READY, FakeNode, problem, serving
 
 SEED: Final = "s" * 32
 FILES: Final = trial_files(4, KeySource(SEED))
@@ -73,10 +73,19 @@ class Mounts:
         home.store.close()
         return home.session.quarantine_reason is not None
 
+    def checkpoints(self, pod: str) -> list[str]:
+        home = OpenHome(self.folder / pod, load_config(self.folder / pod, {}))
+        home.store.close()
+        return checkpoint_texts(home.checkpoints)
+
 
 @pytest.fixture
 def mounts(user: None, tmp_path: Path) -> Mounts:
     return Mounts(tmp_path)
+
+
+def checkpoint(epoch: int, digit: str = "a") -> str:
+    return f"{epoch}:{digit * 64}"
 
 
 def founding_in(hours: int) -> dict[str, str]:
@@ -120,10 +129,53 @@ def test_validator_founds_only_once_and_only_before_the_first_block(
 ) -> None:
     monkeypatch.setattr("mbi.pods.command.claim_founding", lambda *_: is_first_claim)
     node.status |= {"chain_id": CHAIN_ID, "height": height, "first_height": 0}
-    restore = {"own_urls": [node.url], "min_height": 100}
+    restore = {"own_urls": [node.url], "min_height": 100, "checkpoint": checkpoint(1)}
     mounts.set_plan(founding=founding_in(hours=1), restore=restore)
     assert mounts.prepare("validator-0") == expected
     assert mounts.is_quarantined("validator-0") == (expected == "rejoined")
+    assert mounts.checkpoints("validator-0") == ([] if expected == "founded" else [checkpoint(1)])
+
+
+@pytest.mark.parametrize("pod", ["validator-0", "observer-0"])
+@pytest.mark.parametrize(
+    ("configured", "own", "outside", "expected"),
+    [
+        (checkpoint(1), checkpoint(3), checkpoint(2), [1, 2, 3]),
+        (checkpoint(2), checkpoint(2, "b"), checkpoint(1), [1, 2]),
+        (None, checkpoint(2), checkpoint(2, "b"), [2]),
+    ],
+)
+def test_a_pod_that_fetches_the_chain_stores_one_checkpoint_for_each_epoch(
+    mounts: Mounts,
+    node: FakeNode,
+    *,
+    pod: str,
+    configured: str | None,
+    own: str,
+    outside: str,
+    expected: list[int],
+) -> None:
+    with serving(FakeNode()) as other:
+        for source, latest in ((node, own), (other, outside)):
+            source.status |= {"chain_id": CHAIN_ID, "first_height": 0}
+            source.list_epochs(latest, checkpoint(0))
+        urls = {"own_urls": [node.url], "url": other.url}
+        mounts.set_plan(restore={**urls, "min_height": 100, "checkpoint": configured})
+        result = mbi_json(mounts.command(pod))
+    assert result["checkpoints"] == mounts.checkpoints(pod) == list(map(checkpoint, expected))
+
+
+@pytest.mark.parametrize(("state", "reads"), [("catching_up", NOT_READY), ("cut_off", {})])
+def test_without_a_current_source_a_validator_is_prepared_with_a_warning(
+    mounts: Mounts, node: FakeNode, state: str, reads: object
+) -> None:
+    node.status |= {"chain_id": CHAIN_ID, "first_height": 0, "ready": False, "state": state}
+    node.documents["/readyz/reads"] = reads
+    node.list_epochs(checkpoint(1))
+    mounts.set_plan(restore={"own_urls": [], "min_height": 100, "url": node.url})
+    assert "warning: no source supplied a checkpoint" in mbi(mounts.command("validator-0")).err
+    assert mounts.checkpoints("validator-0") == []
+    assert "warning" not in mbi(mounts.command("observer-0")).err
 
 
 @pytest.mark.parametrize("history", [{"height": 100, "first_height": 0}, {"first_height": 4}])

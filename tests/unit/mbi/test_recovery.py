@@ -1,9 +1,10 @@
-"""``mbi node rejoin`` syncs the genesis, and warns if the validator may not vote, or vote twice."""
+"""``mbi node rejoin`` syncs the genesis, stores checkpoints, and warns of a missing quorum."""
 
 from __future__ import annotations
 
 import os
 import shutil
+from contextlib import closing
 from pathlib import Path
 from typing import Any, Final
 
@@ -13,13 +14,19 @@ from ledger.genesis import chain_id, parse_genesis
 from ledger.json_codec import to_json
 from mbi.localnet.genesis import KeySource
 from mbi.pods.trial import trial_files
+from node.home.directory import checkpoint_texts
+from storage.leveldb import LevelDBStore
+from storage.signer import read_checkpoints
+from tests.support.genesis import first_checkpoint
 from tests.unit.mbi.commands import mbi, mbi_error, mbi_json
-from tests.unit.mbi.fake_node import NOT_READY, FakeNode
+from tests.unit.mbi.fake_node import NO_RESPONSE, NOT_READY, FakeNode
 
 FILES: Final = trial_files(4, KeySource("s" * 32))
 GENESIS: Final = parse_genesis(FILES.network["genesis.json"].encode())
 ITEM: Final = to_json(GENESIS.validators[0])
-UNKNOWN_SET: Final = "cannot tell whether the validator set has ever changed. If it has, "
+FIRST: Final = first_checkpoint(GENESIS)
+SECOND: Final = f"1:{'11' * 32}"
+LATEST: Final = f"2:{'22' * 32}"
 
 
 @pytest.fixture
@@ -43,7 +50,7 @@ def test_the_genesis_is_on_disk_before_the_database(
     monkeypatch.setattr(
         os, "fsync", lambda synced: syncs.append((os.fstat(synced).st_ino, installed.exists()))
     )
-    mbi_json(f"node rejoin --home {home} --genesis {original}")
+    mbi_json(f"node rejoin --home {home} --genesis {original} --checkpoint {FIRST}")
     # The content is synced before the file gets its name, and the directory afterwards.
     assert syncs[:2] == [(installed.stat().st_ino, False), (home.stat().st_ino, True)]
 
@@ -59,9 +66,8 @@ def test_the_refusal_is_short_and_names_its_consequence() -> None:
 
 def test_a_home_without_keys_gets_a_warning(home: Path) -> None:
     shutil.rmtree(home / "keys")
-    about_key, about_set = mbi_json(f"node rejoin --home {home}")["warnings"]
+    about_key, _ = mbi_json(f"node rejoin --home {home} --checkpoint {FIRST}")["warnings"]
     assert "cannot tell whether this node is a validator" in about_key
-    assert about_set.startswith(UNKNOWN_SET)
 
 
 @pytest.mark.parametrize(
@@ -81,71 +87,117 @@ def test_an_invalid_response_counts_as_no_response(
 ) -> None:
     node.status["chain_id"] = chain_id(GENESIS).hex()
     node.documents[path] = document
-    warning, about_set = mbi_json(f"node rejoin --home {home} --node {node.url}")["warnings"]
-    assert about_set.startswith(UNKNOWN_SET)
+    warning, _ = mbi_json(f"node rejoin --home {home} --checkpoint {FIRST}")["warnings"]
     assert "cannot tell whether the other validators have a quorum" in warning
     reason = "not a node's response" if path == "/v1/status" else "invalid response"
     assert reason in warning
 
 
-def report_epoch(node: FakeNode, epoch: object) -> None:
-    """Let the node report a network of this chain in which all validators vote."""
+@pytest.fixture
+def source(node: FakeNode) -> FakeNode:
+    """A node of this chain that is in epoch 2, and whose validators all vote."""
     validators = [to_json(validator) | {"voting": True} for validator in GENESIS.validators]
     node.status["chain_id"] = chain_id(GENESIS).hex()
-    node.documents["/v1/consensus"] = {"epoch": epoch, "validators": validators}
+    node.documents["/v1/consensus"] = {"validators": validators}
+    node.list_epochs(LATEST, SECOND, FIRST)
+    return node
 
 
-def test_a_validator_is_told_to_restore_after_the_first_epoch(home: Path, node: FakeNode) -> None:
-    report_epoch(node, 1)
-    _, out, err = mbi(f"node rejoin --home {home}")
-    assert "epoch 1, so the validator set may have changed" in err
-    assert f"`mv -T {home}/data {home}/data.empty`" in err
-    assert f"node restore --home {home} --checkpoint EPOCH:HASH URL`" in err
-    assert "Only if you keep this database, start the node" in out
+def stored_checkpoints(home: Path) -> list[str]:
+    with closing(LevelDBStore.open(home / "data")) as store:
+        return checkpoint_texts(read_checkpoints(store))
+
+
+@pytest.mark.usefixtures("source")
+@pytest.mark.parametrize(
+    ("given", "expected"),
+    [
+        ([], [LATEST]),
+        ([LATEST], [LATEST]),
+        ([SECOND, FIRST], [FIRST, SECOND, LATEST]),
+        ([f"3:{'33' * 32}"], [LATEST, f"3:{'33' * 32}"]),
+    ],
+)
+def test_rejoin_stores_the_latest_checkpoint_beside_the_given_ones(
+    home: Path, given: list[str], expected: list[str]
+) -> None:
+    command = f"node rejoin --home {home}" + "".join(f" --checkpoint {text}" for text in given)
+    result = mbi_json(command)
+    assert (result["checkpoints"], result["warnings"]) == (expected, [])
+    assert stored_checkpoints(home) == expected
     shutil.rmtree(home / "data")
-    (warning,) = mbi_json(f"node rejoin --home {home}")["warnings"]
-    assert warning in err
+    printed = mbi(command).out
+    assert all(f"stored the checkpoint {text}" in printed for text in expected)
 
 
-def test_an_unchanged_network_and_an_observer_get_no_warning(home: Path, node: FakeNode) -> None:
-    report_epoch(node, 0)
-    assert mbi_json(f"node rejoin --home {home}")["warnings"] == []
-    shutil.rmtree(home / "data")
-    (home / "keys/validator.pem").unlink()
-    report_epoch(node, 1)
-    assert mbi_json(f"node rejoin --home {home}")["warnings"] == []
+@pytest.mark.usefixtures("source")
+def test_init_stores_only_the_given_checkpoint(home: Path) -> None:
+    other = f"2:{'ab' * 32}"
+    assert mbi_json(f"node init --home {home} --checkpoint {other}")["checkpoints"] == [other]
+    assert stored_checkpoints(home) == [other]
+
+
+@pytest.mark.usefixtures("source")
+@pytest.mark.parametrize(("command", "epoch"), [("rejoin", 1), ("rejoin", 2), ("init", 0)])
+def test_a_contradicted_checkpoint_creates_nothing(home: Path, command: str, epoch: int) -> None:
+    before = sorted(home.rglob("*"))
+    checkpoint = f"{epoch}:{'ab' * 32}"
+    assert checkpoint in mbi_error(f"node {command} --home {home} --checkpoint {checkpoint}", 5)
+    assert sorted(home.rglob("*")) == before
 
 
 @pytest.mark.parametrize(
-    ("epoch", "status"),
+    ("status", "documents"),
     [
-        (0, {"ready": False, "state": "starting"}),
-        (0, {"ready": False, "state": "cut_off"}),
-        (0, {"chain_id": "22" * 32}),
-        ("0", {}),
+        ({}, {"/v1/status": NO_RESPONSE}),
+        ({"chain_id": "22" * 32}, {}),
+        ({"ready": False, "state": "catching_up"}, {"/readyz/reads": NOT_READY}),
+        # A node that is cut off still serves reads for a minute.
+        ({"ready": False, "state": "cut_off"}, {"/readyz/reads": {}}),
+        ({"ready": False, "state": "disk_stalled"}, {"/readyz/reads": {}}),
+        ({}, {"/v1/epochs": []}),
+        ({}, {"/v1/epochs": [7]}),
+        ({}, {"/v1/epochs": [{"epoch": "2", "hash": "22" * 32}]}),
+        ({}, {"/v1/epochs": [{"epoch": 2**64, "hash": "22" * 32}]}),
+        ({}, {"/v1/epochs": [{"epoch": 2, "hash": "22"}]}),
     ],
 )
-def test_the_rule_is_a_condition_if_the_node_cannot_tell(
-    home: Path, node: FakeNode, epoch: object, status: dict[str, Any]
+def test_without_a_source_only_an_observer_needs_no_given_checkpoint(
+    home: Path, source: FakeNode, status: dict[str, Any], documents: dict[str, Any]
 ) -> None:
-    report_epoch(node, epoch)
-    node.status |= status
-    # A node that is cut off still serves reads for a minute.
-    node.documents["/readyz/reads"] = NOT_READY if status.get("state") == "starting" else {}
-    assert mbi_json(f"node rejoin --home {home}")["warnings"][-1].startswith(UNKNOWN_SET)
+    source.status |= status
+    source.documents |= documents
+    command = f"node rejoin --home {home} --force"
+    error = mbi_json(command, 2)["error"]
+    assert error["code"] == "checkpoint_required"
+    assert all(text in error["detail"] for text in ("--node URL", "--checkpoint EPOCH:", FIRST))
+    assert not (home / "data").exists()
+
+    result = mbi_json(f"{command} --checkpoint {SECOND}")
+    assert stored_checkpoints(home) == [SECOND]
+    assert "only what --checkpoint gave" in result["warnings"][-1]
+    assert mbi_json(command, 2)["error"]["code"] == "store_exists"
+
+    shutil.rmtree(home / "data")
+    (home / "keys/validator.pem").unlink()
+    (warning,) = mbi_json(command)["warnings"]
+    assert "retired keys could lead this node onto a fork" in warning
+    assert stored_checkpoints(home) == []
+
+
+def test_a_node_of_a_stopped_chain_is_a_source(home: Path, source: FakeNode) -> None:
+    source.status |= {"ready": False, "state": "no_quorum"}
+    source.documents["/readyz/reads"] = {}
+    assert mbi_json(f"node rejoin --home {home}")["checkpoints"] == [LATEST]
 
 
 @pytest.mark.usefixtures("node")
-def test_force_keeps_the_rule_about_a_changed_set() -> None:
-    mbi("localnet init --dir net --validators 1 --observers 0")
-    shutil.rmtree("net/nodes/gov-1/data")
-    about_quorum, about_set = mbi_json("node rejoin --home net/nodes/gov-1 --force")["warnings"]
-    assert "would never vote again" in about_quorum
-    assert about_set.startswith(UNKNOWN_SET)
+def test_a_home_without_a_node_key_needs_a_checkpoint(home: Path) -> None:
+    shutil.rmtree(home / "keys")
+    assert mbi_json(f"node rejoin --home {home}", 2)["error"]["code"] == "checkpoint_required"
 
 
 def test_the_help_names_the_command_to_use_instead() -> None:
-    init, rejoin = (" ".join(mbi(f"node {name} --help").out.split()) for name in ("init", "rejoin"))
+    init = " ".join(mbi("node init --help").out.split())
     assert "Never use this command with a key that has voted on this chain" in init
     assert "`mbi node rejoin` or `mbi node restore`" in init
-    assert "has ever changed, use `mbi node restore` with the latest checkpoint" in rejoin

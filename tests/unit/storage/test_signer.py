@@ -15,11 +15,12 @@ import msgspec
 import pytest
 
 from consensus.ports import Persist
+from ledger.values import Digest, Epoch
 from node.home.directory import Database
 from storage import signer
 from storage.kv import KeyValueStore
 from storage.leveldb import LevelDBStore
-from storage.schema import IDENTITY_KEY, SCHEMA_VERSION
+from storage.schema import CHECKPOINTS_KEY, IDENTITY_KEY, SCHEMA_VERSION, encode
 from storage.signer import (
     DatabaseIdentity,
     SignerSession,
@@ -28,6 +29,7 @@ from storage.signer import (
     create_database,
     initialize_store,
     open_database,
+    read_checkpoints,
     read_marker,
     staged_database,
     write_marker,
@@ -558,3 +560,44 @@ def test_a_database_is_recovering_from_its_quarantine_until_its_first_vote(
     assert is_recovering() == (loss is not None)
     home.start(votes=1)
     assert not is_recovering()
+
+
+def test_a_database_keeps_its_checkpoints(tmp_path: Path) -> None:
+    home = Home(tmp_path)
+    checkpoints = {Epoch(7): Digest(b"b" * 32), Epoch(2): Digest(b"a" * 32)}
+    create_database(home.data, home.marker, CHAIN, *FIRST, rejoin=True, checkpoints=checkpoints)
+    home.start(votes=1)
+    with closing(LevelDBStore.open(home.data)) as store:
+        assert list(read_checkpoints(store).items()) == sorted(checkpoints.items())
+
+
+def test_checkpoints_are_written_in_one_batch_with_the_identity() -> None:
+    store = FailingStore()
+    initialize_store(store, CHAIN, *FIRST, rejoin=False, checkpoints={Epoch(1): CHAIN})
+    assert (len(store.batches), read_checkpoints(store)) == (1, {1: CHAIN})
+
+
+def test_an_empty_set_of_checkpoints_has_no_record() -> None:
+    store = FailingStore()
+    initialize_store(store, CHAIN, *FIRST, rejoin=False, checkpoints={})
+    assert read_checkpoints(store) == {}
+
+
+@pytest.mark.parametrize(
+    "damaged",
+    [
+        b"",
+        encode(None),
+        encode([]),
+        encode([(1, CHAIN)])[:-1],
+        encode([(1, CHAIN[:-1])]),
+        encode([(-1, CHAIN)]),
+        encode([(1, CHAIN), (1, OWNER)]),
+    ],
+)
+def test_damaged_checkpoints_do_not_count_as_none(damaged: bytes) -> None:
+    store = FailingStore()
+    with write_batch(store) as batch:
+        batch.put(CHECKPOINTS_KEY, damaged)
+    with raises_storage_error("store_corrupt", "the checkpoints"):
+        read_checkpoints(store)

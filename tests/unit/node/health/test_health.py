@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import shutil
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import closing
@@ -21,11 +22,12 @@ from consensus import ports
 from consensus.ports import PeerId
 from ledger.errors import InvariantViolation
 from ledger.validators import VoteKind
-from ledger.values import PublicKey, View
+from ledger.values import ZERO_DIGEST, Digest, Epoch, PublicKey, View
 from node.errors import FatalError
 from node.health import readiness, voters
 from node.home.config import NodeConfig, P2pConfig, PeerEntry, load_config
-from node.home.directory import OpenHome
+from node.home.directory import OpenHome, init_home
+from node.home.keyfiles import write_key
 from node.http.collector import render_metrics
 from node.http.limits.connection import ConnectionTable
 from node.http.routes.consensus import consensus
@@ -127,6 +129,34 @@ def _data_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The observer's home is the current directory, and the metrics measure its disk."""
     (tmp_path / "data").mkdir()
     monkeypatch.chdir(tmp_path)
+
+
+@pytest.mark.parametrize("height", [0, 500])
+@pytest.mark.parametrize("is_validator", [False, True])
+async def test_a_node_before_its_checkpoint_is_not_ready_and_no_source(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, height: int, *, is_validator: bool
+) -> None:
+    home = make_homes(tmp_path, 4)[0]
+    shutil.rmtree(home / "data")
+    (home / "signer.json").unlink()
+    if not is_validator:
+        shutil.rmtree(home / "keys")
+        (home / "keys").mkdir()
+        write_key(home / "keys/node.pem", b"o" * 32, None)
+    digest = Digest(b"c" * 32)
+    init_home(home, rejoin=False, checkpoints={Epoch(2): digest, Epoch(1): ZERO_DIGEST})
+    with closing(Node(OpenHome(home, load_config(home, {})))) as node:
+        node.replica.start(now_ms=0)
+        for peer in others(node):
+            connect(node, peer, height=height)
+        published: list[HealthReport] = []
+        monkeypatch.setattr(node.voter_tracker, "publish", published.append)
+        await assert_state(node, "catching_up", reads=False)
+        health = node.readiness.assess()
+        assert f"still in epoch 0, before the checkpoint 2:{digest.hex()}" in str(health.reason)
+        assert not health.can_vote
+        assert health.voters.hops is not None
+        assert published[-1].hops is None
 
 
 # --- Observers ------------------------------------------------------------------------------------

@@ -10,6 +10,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -23,7 +24,14 @@ from storage.chain import put_receipts
 from storage.kv import HIGHEST_KEY, LOWEST_KEY, MemoryStore
 from storage.leveldb import LevelDBStore
 from storage.pruning import Pruner
-from storage.schema import EXECUTED, SPAN_HEIGHTS, Table, encode_height
+from storage.schema import (
+    CHECKPOINTS_KEY,
+    EXECUTED,
+    SPAN_HEIGHTS,
+    ExecutedBlock,
+    Table,
+    encode_height,
+)
 from tests.support.chain import Chain, write_batch
 from tests.support.operations import pay
 from tests.support.torn_writes import append_batch
@@ -146,6 +154,7 @@ ROWS: Final = {
     "identity": Row(schema.IDENTITY_KEY, flip_last_bit, "metadata", "metadata"),
     "owner": Row(schema.OWNER_KEY, put(bytes(32)), "metadata", "metadata"),
     "quarantine": Row(schema.QUARANTINE_KEY, put(b"forged"), "metadata", "metadata"),
+    "checkpoints": Row(schema.CHECKPOINTS_KEY, put(b"")),
     "sign floor": Row(schema.SIGN_FLOOR_KEY, put(bytes(16)), "metadata", "metadata"),
     "deleted height": Row(schema.DELETED_HEIGHT_KEY, put(bytes(8)), "metadata", "metadata"),
     "earlier head": Row(schema.HEAD_KEY, put(encode_height(HEAD - 1))),
@@ -230,6 +239,28 @@ def test_the_unedited_database_is_verified(
     assert (report["state_verified"], report["state_height"]) == (True, HEAD)
     assert "the directory's own" in report["genesis"]
     assert ("lists of orders" in report["not_checked"]) == (kind == "pruned")
+
+
+@pytest.mark.parametrize("kind", ["archive", "pruned"])
+@pytest.mark.parametrize(("epoch", "is_true"), [(1, True), (1, False), (2, False)])
+def test_the_audit_and_the_export_obey_the_stored_checkpoints(
+    honest: dict[str, Entries], tmp_path: Path, kind: str, epoch: int, *, is_true: bool
+) -> None:
+    boundary = msgspec.msgpack.decode(honest[kind][at(b"h", BOUNDARY)], type=ExecutedBlock)
+    digest = boundary.block_hash if is_true else b"x" * 32
+    entries = honest[kind] | {CHECKPOINTS_KEY: encode([(epoch, digest)])}
+    code = 0 if is_true else 5
+    audited = audit(tmp_path, entries, code)
+    member = tmp_path / "member.toml"
+    mbi(
+        f"member new bank --kind commercial --home {tmp_path}/bank --address h:1 --unencrypted "
+        f"--key-dir {tmp_path}/keys --out {member}"
+    )
+    exported = mbi(f"genesis export {tmp_path} {member} --yes --out {tmp_path}/next.json", code)
+    assert (tmp_path / "next.json").exists() is is_true
+    if not is_true:
+        assert digest.hex() in audited.err
+        assert f"checkpoint {epoch}:{digest.hex()}" in exported.err
 
 
 def test_an_honest_snapshot_that_ends_without_a_finalization_passes(

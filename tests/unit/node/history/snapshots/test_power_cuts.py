@@ -24,12 +24,13 @@ from storage.errors import OpenError
 from storage.leaf_file import LeafFile
 from storage.signer import open_database
 from tests.support.chain import Chain, write_batch
+from tests.support.genesis import first_checkpoint, make_genesis
 from tests.unit.mbi.commands import mbi
 from tests.unit.node.history.snapshots.conftest import export
 from tests.unit.storage.builders import make_round, no_block
 
 OLD: Final = "data.old"
-COMMANDS: Final = ("rejoin", "restore snapshot")
+COMMANDS: Final = (f"rejoin --checkpoint {first_checkpoint(make_genesis())}", "restore snapshot")
 
 
 @pytest.fixture
