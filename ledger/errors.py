@@ -136,7 +136,7 @@ class InvalidText(InvalidValueError):
 
 
 class InvalidName(InvalidValueError):
-    """An id, a reference or an idempotency key does not match its required pattern."""
+    """An id, a node name, a reference or an idempotency key does not match its pattern."""
 
 
 class InvalidField(InvalidValueError):

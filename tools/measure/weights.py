@@ -271,7 +271,7 @@ def cancellations(bench: Bench) -> bytes:
 
 def largest_validator_set(bench: Bench) -> bytes:
     chain = bench.chain
-    names = [f"new {bench.numbers()[0]}" for _ in range(VALIDATORS_MAX)]
+    names = [f"new-{bench.numbers()[0]}" for _ in range(VALIDATORS_MAX)]
     members = [
         Validator(
             name=name,

@@ -13,13 +13,13 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
-from ledger.errors import LedgerError
+from ledger.errors import InvalidName, LedgerError
 from ledger.genesis import chain_id
 from ledger.instruments.governance import Change, SetOrganisation, SetParameters, SetValidators
 from ledger.json_codec import from_json, to_json
 from ledger.records import AssetClass, Parameters
 from ledger.validators import Chamber, Validator, ValidatorSet
-from ledger.values import PublicKey, parse_address
+from ledger.values import PublicKey, parse_address, validate_node_name
 from mbi.cli.common.base import path_segment
 from mbi.cli.operator.change_preview import current_validators
 from mbi.cli.operator.homes import load_config_and_keys
@@ -142,6 +142,10 @@ def _joining_validator(
         if validator.node_key == joining_node_key:
             name = validator.name
             organisation = organisation or validator.organisation
+    try:
+        validate_node_name(name)
+    except InvalidName as error:
+        raise UsageError(f"node.name in {home / 'config.toml'}: {error}") from error
     if organisation is None:
         raise UsageError("specify the organisation that runs the node with --organisation ID")
     # An organisation's kind, government or commercial, is the chamber of its validators.
