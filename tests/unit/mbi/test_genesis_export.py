@@ -161,3 +161,7 @@ def test_the_last_warning_names_each_difference_from_the_current_validators() ->
         ": com-1 changes its organisation and node key; com-2 leaves; "
         "gov-2 changes its consensus key; gov-8 joins for gov-1. "
     ) in last
+    *_, last = export_warnings(
+        gov_1, gov_2, com_1, com_2, replace(validator("com-9"), organisation="com-2")
+    )
+    assert "The number of validators is 4 before and 5 after." in last
