@@ -52,6 +52,14 @@ export function Quote({ text }) {
   return html`<span class="quote">“<bdi>${text}</bdi>”</span>`;
 }
 
+/**
+ * A display name in a sentence, where no link sets it apart. Its owner could choose words that
+ * continue the sentence, so it is framed like a quotation, unless it is one word in ASCII.
+ */
+export function Name({ text }) {
+  return /^[!-~]+$/.test(text) ? text : html`<q class="quote"><bdi>${text}</bdi></q>`;
+}
+
 /** The legal basis of an order, which an agency can leave empty. */
 export function Basis({ text }) {
   return text ? html`<${Quote} text=${text} />` : "none stated";
@@ -83,7 +91,7 @@ export function Account({ address, parties }) {
   const party = parties?.[address];
   const tooltip = party?.organisation_name ? `${address} (${party.organisation_name})` : address;
   const name = party?.name ?? shortAddress(address);
-  return html`<a href="account/${address}" title=${tooltip}>${name}</a>`;
+  return html`<a href="account/${address}" title=${tooltip}><bdi>${name}</bdi></a>`;
 }
 
 /**
@@ -93,7 +101,7 @@ export function Account({ address, parties }) {
 export function Organisations({ ids, names, showsIds = false }) {
   return ids.map((id, index) => [
     index > 0 && " and ",
-    html`<a href="organisations#${id}">${names[id]}</a>`,
+    html`<a href="organisations#${id}"><bdi>${names[id]}</bdi></a>`,
     showsIds && html` <span class="muted">(<span class="id">${id}</span>)</span>`,
   ]);
 }

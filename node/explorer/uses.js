@@ -4,7 +4,7 @@
 // histories, so no amount of them can displace an example or make it harder to find.
 import { html } from "./vendor/preact-htm.js";
 import { requestAll, useResource } from "./api.js";
-import { Section } from "./components.js";
+import { Name, Section } from "./components.js";
 import { assetPath, isSandboxFor, shortAddress } from "./format.js";
 import { useRefreshKey } from "./live.js";
 
@@ -133,7 +133,7 @@ export function Uses() {
 /** Return the display names for an account's address, an organisation's id, or a list of them. */
 function namesOf(ids, { parties, organisations }) {
   const nameOf = (id) => organisations[id] ?? parties[id]?.name ?? shortAddress(id);
-  return [ids].flat().map(nameOf).join(" and ");
+  return [ids].flat().map((id, index) => [index > 0 && " and ", html`<${Name} text=${nameOf(id)} />`]);
 }
 
 /** Return the first example of a use as `{ use, event, transaction }`, or null if there is none. */

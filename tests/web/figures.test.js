@@ -156,6 +156,22 @@ test("a memo cannot pass for the ledger's own words", async () => {
   }
 });
 
+test("a display name in a sentence is delimited, unless it is one ASCII word", async () => {
+  const page = await openPage(`${nodeUrl}/organisations`);
+  await page.locator("q.quote bdi", { hasText: "Financial regulator" }).first().waitFor();
+  const framed = await page.evaluate(async () => {
+    const { html, render } = await import("/explorer/vendor/preact-htm.js");
+    const { Name } = await import("/explorer/components.js");
+    return ["Acme", "Acme, which is valid", "银行"].map((text) => {
+      const element = document.createElement("p");
+      render(html`<${Name} text=${text} />`, element);
+      return element.querySelector("q bdi") !== null;
+    });
+  });
+  assert.deepEqual(framed, [false, true, true]);
+  await page.close();
+});
+
 /** Sign a request of alice through `prepare`, which also accepts one without operations. */
 async function prepare(operations, idempotencyKey) {
   const { publicKey } = await newKey(alice.private_key);

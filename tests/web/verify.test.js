@@ -64,6 +64,7 @@ test("a dropped file is shown as valid, with its attester, the chain id and the 
   });
   await page.locator(".drop-zone").dispatchEvent("drop", { dataTransfer });
   await page.getByRole("heading", { name: "Valid: attested by Land office" }).waitFor();
+  assert.equal(await page.locator(".verdict q.quote").textContent(), "Land office");
   const { chain_id: chainId } = await (await fetch(`${nodeUrl}/v1/status`)).json();
   const details = await page.locator("aside").textContent();
   assert.ok(details.includes(chainId));

@@ -1,7 +1,7 @@
 // The governance page: validators, member organisations, licences and past epochs.
 import { html } from "../vendor/preact-htm.js";
 import { requestAll, usePagedList, useResource } from "../api.js";
-import { BlockLink, Expiry, ListEnd, Quote, Section, Table } from "../components.js";
+import { BlockLink, Expiry, ListEnd, Name, Quote, Section, Table } from "../components.js";
 import { REGISTER_CLASSES, formatClass, formatCount, formatDate } from "../format.js";
 import { useLive, useRefreshKey } from "../live.js";
 import { CHAMBERS, PARTICIPATION_LEGEND, ValidatorTable, blocksOfEpoch } from "../validators.js";
@@ -94,7 +94,7 @@ function groupLicences(licences) {
 
 function Licences({ licences, nameOf }) {
   function describeOrigin({ scope, regulator }) {
-    const grantor = `granted by ${nameOf(regulator)}`;
+    const grantor = html`granted by <${Name} text=${nameOf(regulator)} />`;
     return scope ? html`<${Quote} text=${scope} />, ${grantor}` : grantor;
   }
   const rows = groupLicences(licences).map((licence) => ({

@@ -11,6 +11,7 @@ import {
   HistoryStart,
   Id,
   LoadingOrError,
+  Name,
   Organisations,
   ProofSection,
   Quote,
@@ -315,7 +316,8 @@ function accountRow(address, transaction) {
   const { parties, sender } = transaction;
   const party = parties[address];
   const isAdmin = party?.name === party?.organisation_name;
-  const sponsor = html`${!isAdmin && `an account at ${party.organisation_name}, `}
+  const sponsorName = !isAdmin && html`an account at <${Name} text=${party.organisation_name} />, `;
+  const sponsor = html`${sponsorName}
     <span class="id">${party?.organisation}</span>`;
   const account = html`<${Account} address=${address} parties=${parties} />
     ${party && html` <span class="muted">(${sponsor})</span>`}`;
