@@ -29,6 +29,9 @@ _RANDOM_TEXT: Final = re.compile(r"[0-9A-Fa-f]{32,}|[\w+/-]{43}=|(?<![\w/-])[\w-
 """Matches a seed or a hash lock's secret in hex, base64 or base64url, but also a public id."""
 _QUOTED_CHARACTERS_MAX: Final = 80
 
+VERBATIM_TEXTS: Final[set[str]] = set()
+"""The texts that :func:`verbatim` has marked in this process."""
+
 
 def hide_keys(text: str) -> str:
     """Replace every private key and PIN that is recognizable as such by asterisks."""
@@ -38,6 +41,16 @@ def hide_keys(text: str) -> str:
 def hide_secrets(text: str) -> str:
     """Replace keys, and also everything that could be a seed or a secret, by asterisks."""
     return _RANDOM_TEXT.sub("***", hide_keys(text))
+
+
+def verbatim(text: str) -> str:
+    """Mark a part of a message, such as a suggested command, to be printed with its blanks intact.
+
+    The command line escapes repeated blanks in the rest of a message, because any of it may come
+    from another party. Never mark such a party's text.
+    """
+    VERBATIM_TEXTS.add(text)
+    return text
 
 
 def quote_input(value: object) -> str:

@@ -36,7 +36,7 @@ from collections.abc import Sequence
 from enum import IntEnum
 from typing import TYPE_CHECKING, ClassVar
 
-from ledger.errors import PicklableError
+from ledger.errors import PicklableError, verbatim
 
 if TYPE_CHECKING:
     from mbi.results import Receipt
@@ -228,7 +228,7 @@ def command_line(*arguments: object) -> str:
         # The URL may be malformed or lack a scheme, so its credentials extend to the last @.
         is_url = words[-1] == "--node"
         words.append(re.sub(r"(?s)^(\w+://)?.*@", r"\1", argument) if is_url else argument)
-    return shlex.join(words)
+    return verbatim(shlex.join(words))
 
 
 def _program() -> list[str]:

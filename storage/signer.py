@@ -47,6 +47,7 @@ import msgspec
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
+from ledger.errors import verbatim
 from ledger.values import Digest, Epoch
 from storage.chain import ChainStore
 from storage.errors import (
@@ -195,9 +196,10 @@ def create_database(
         WriteError: A write failed.
     """
     # Whoever repeats `init` has usually forgotten the member files, and needs no other database.
+    home = verbatim(shlex.quote(str(path.parent)))
     peers_advice = (
-        f"To add member files, run `mbi node peers --home {shlex.quote(str(path.parent))} "
-        f"MEMBER.toml...`. To replace the database instead, {READ_RECOVERY_GUIDE}"
+        f"To add member files, run `mbi node peers --home {home} MEMBER.toml...`. "
+        f"To replace the database instead, {READ_RECOVERY_GUIDE}"
     )
     require_no_database(path, _REPLACEMENT_ADVICE if rejoin else peers_advice)
     if path_exists(marker_path) and not rejoin:

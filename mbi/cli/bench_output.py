@@ -40,7 +40,7 @@ class ProgressDisplay:
             width = shutil.get_terminal_size().columns - 1
             click.echo(ERASE_LINE + line[:width], err=True, nl=False)
         else:
-            self._output.note(line)
+            self._output.row(line, "dim", err=True)
 
     def note(self, line: str) -> None:
         """Erase the progress bar, and print a line that later updates do not overwrite."""

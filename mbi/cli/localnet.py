@@ -25,6 +25,7 @@ from typing import Any, BinaryIO, Final, Literal
 
 import click
 
+from ledger.errors import verbatim
 from ledger.values import grouped_units_text, time_text
 from mbi.cli.common.base import (
     KEY_OPTIONS,
@@ -257,7 +258,7 @@ def compose(
         directory / TARGETS_FILE: prometheus_targets(nodes).encode(),
     }
     changed = [path for path in contents if path.exists() and path.read_bytes() != contents[path]]
-    cd_prefix = "" if directory == Path() else f"cd {shlex.quote(str(directory))} && "
+    cd_prefix = "" if directory == Path() else f"cd {verbatim(shlex.quote(str(directory)))} && "
     if changed:
         with terminal_turn():
             session.output.note(
@@ -462,8 +463,8 @@ def _populate(session: Session, url: str, keys: KeyStore) -> dict[str, str]:
 def _print_sample(output: Output, links: dict[str, str]) -> None:
     output.text("The sample economy, whose organisations are fictional", "bold")
     for description, url in links.items():
-        output.text(f"  {description}")
-        output.text(f"    {url}")
+        output.row(f"  {description}")
+        output.row(f"    {url}")
 
 
 @localnet.group("node")
@@ -725,7 +726,7 @@ def _print_banner(output: Output, network: LocalNetwork, links: dict[str, str]) 
     output.text("Test accounts (print a private key with: mbi keys export NAME --reveal)", "bold")
     for account in network.accounts:
         balance = grouped_units_text(int(account.balance), DEV_ASSET_DECIMALS)
-        output.text(f"  {account.name:9}{account.address}  {balance} {account.asset}")
+        output.row(f"  {account.name:9}{account.address}  {balance} {account.asset}")
     if links:
         output.text("")
         _print_sample(output, links)
@@ -735,9 +736,9 @@ def _print_banner(output: Output, network: LocalNetwork, links: dict[str, str]) 
     payment = f"--from {payer.name} --to {payee.name} --asset {payer.asset} --amount 100 --wait"
     output.text("")
     output.text("Try this in another terminal:", "bold")
-    output.text(f"  export MBI_KEYS={key_directory} MBI_NODE={network.nodes[0].http}")
-    output.text(f"  {command_line('tx', 'send')} {payment}")
-    output.text(f"  {command_line('account', 'new', 'mary')}")
+    output.row(f"  export MBI_KEYS={key_directory} MBI_NODE={network.nodes[0].http}")
+    output.row(f"  {command_line('tx', 'send')} {payment}")
+    output.row(f"  {command_line('account', 'new', 'mary')}")
     output.text("")
     output.text("Press Ctrl-C to stop the network. Each node also serves a block explorer.")
     output.text(f"Open {network.nodes[0].http}", "bold green")

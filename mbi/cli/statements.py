@@ -26,7 +26,7 @@ from mbi.cli.common.base import (
     path_segment,
     require_asset_id,
 )
-from mbi.cli.common.output import quote
+from mbi.cli.common.output import quote, quote_name
 from mbi.cli.common.staleness import (
     ALLOW_STALE_OPTION,
     require_current,
@@ -251,7 +251,8 @@ def asset_holders(session: Session, asset: str, **query: str | int | None) -> No
     rows = []
     for holder in holders["items"]:
         amounts = [grouped_units_text(int(holder[name]), decimals) for name in amount_fields]
-        rows.append([holder["account"], holder["name"], holder["organisation"], *amounts])
+        display_name = holder["name"] and quote_name(holder["name"])
+        rows.append([holder["account"], display_name, holder["organisation"], *amounts])
     session.output.table(("account", "name", "organisation", *amount_fields), rows)
 
 

@@ -9,6 +9,7 @@ from typing import Any, Final
 import click
 
 from mbi.cli.common.base import LocalCommand, MbiCommand, Session, timeout_option
+from mbi.cli.common.output import quote_name
 from mbi.errors import MbiError, NotReady, OutcomeUnknown, Unreachable, UsageError
 from mbi.results import Json
 from mbi.versions import dependency_versions, installed_version
@@ -39,6 +40,8 @@ def status(session: Session) -> None:
         name.removesuffix("_ms"): time_text(value) if name.endswith("_ms") and value else value
         for name, value in document.items()
     }
+    if "network" in fields:
+        fields["network"] = quote_name(fields["network"])
     session.output.fields(fields, title=f"Node {client.url}")
     for peer in missing_peers or ():
         session.output.text(f"Peer {peer['name']} is not connected: {peer['reason']}", "yellow")

@@ -17,7 +17,7 @@ from functools import cached_property
 
 from msgspec.structs import replace
 
-from ledger.errors import InvalidName
+from ledger.errors import InvalidName, quote_input
 from ledger.instruments.assets import CreateAsset
 from ledger.instruments.settlements import (
     AffirmSettlement,
@@ -27,7 +27,7 @@ from ledger.instruments.settlements import (
 )
 from ledger.json_codec import parse_hex
 from ledger.operation import Operation
-from ledger.records import VALIDITY_WINDOW_MS_MAX
+from ledger.records import DECIMALS_MAX, VALIDITY_WINDOW_MS_MAX
 from ledger.transaction import Transaction
 from ledger.values import (
     DIGEST_BYTES,
@@ -37,7 +37,7 @@ from ledger.values import (
     grouped_units_text,
     validate_asset_id,
 )
-from mbi.errors import ApiProblem, OperationFailed, Unreachable, UsageError
+from mbi.errors import ApiProblem, IntegrityViolation, OperationFailed, Unreachable, UsageError
 from mbi.results import Json
 from mbi.sdk.client import Client
 from mbi.sdk.pool import NOT_FOUND
@@ -144,7 +144,19 @@ class NodeView:
         Offline, this is the highest value that the protocol allows.
         """
         parameters = self.get("/v1/parameters")
-        return int(parameters["validity_window_ms"]) if parameters else VALIDITY_WINDOW_MS_MAX
+        if not parameters:
+            return VALIDITY_WINDOW_MS_MAX
+        return self._require_number(parameters, "validity_window_ms", VALIDITY_WINDOW_MS_MAX)
+
+    def _require_number(self, record: Json, name: str, maximum: int) -> int:
+        """Return a number from the node. Without a limit, its text could fill the screen."""
+        value = record.get(name)
+        if type(value) is not int or not 0 <= value <= maximum:
+            raise IntegrityViolation(
+                f"node {self._client.url} reports {quote_input(value)} as {name}, which must be a "
+                f"number from 0 to {maximum}; use another node"
+            )
+        return value
 
     def later_opening_ms(self, transaction: Transaction) -> int | None:
         """Return the time at which a transaction becomes valid, or None if that has passed."""
@@ -281,7 +293,7 @@ class NodeView:
         response = self.get(f"/v1/assets/{asset}")
         record = (response or {}).get("asset")
         if isinstance(record, dict) and record["id"] == asset:
-            return int(record["decimals"])
+            return self._require_number(record, "decimals", DECIMALS_MAX)
         return None
 
 

@@ -10,7 +10,7 @@ word, so every signed value is shown, even one that the node calls unchanged.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 
 from ledger.errors import AdminLockout
@@ -23,11 +23,12 @@ from ledger.instruments.governance import (
     SetValidators,
     validate_next_sizes,
 )
-from ledger.json_codec import from_json, to_json
-from ledger.records import Account, AccountStatus
+from ledger.json_codec import codec_for, field_types, from_json, to_json
+from ledger.records import Account, AccountStatus, AssetClass, Organisation, Parameters
 from ledger.validators import Validator, ValidatorSet, mask_of
-from ledger.values import format_address, time_text
+from ledger.values import Address, format_address, time_text, validate_node_name
 from mbi.cli.common.confirm import Preview, change_text
+from mbi.cli.common.output import quote_name
 from mbi.cli.operator.genesis_preview import (
     chamber_sizes,
     describe_classes,
@@ -45,12 +46,21 @@ the network reject their transactions, even a transaction that would raise the v
 
 
 def current_validators(consensus: Json) -> list[Validator]:
-    """Return the validators in a response from ``/v1/consensus``."""
+    """Return the validators in a response from ``/v1/consensus``.
+
+    Raises:
+        LedgerError: They break the ledger's rules for names, or are no valid set.
+    """
     # The API adds status fields, such as `connected`, which `from_json` would reject.
-    return [
+    validators = [
         from_json(Validator, {name: item[name] for name in Validator.__struct_fields__})
         for item in consensus["validators"]
     ]
+    # A node must not write sentences into a preview, or fill it with thousands of validators.
+    ValidatorSet(validators)
+    for validator in validators:
+        validate_node_name(validator.name)
+    return validators
 
 
 def add_effect(preview: Preview, client: Client, consensus: Json, change: Change) -> None:
@@ -68,7 +78,7 @@ def add_effect(preview: Preview, client: Client, consensus: Json, change: Change
         case SetValidators():
             _add_validators(preview, current_validators(consensus), change.validators)
         case SetParameters():
-            before = client.get("/v1/parameters")
+            before = to_json(from_json(Parameters, client.get("/v1/parameters"), "parameters"))
             preview.add("Parameters", _compare(before, to_json(change.parameters)))
         case SetOrganisation():
             _add_organisation(preview, client, change)
@@ -200,12 +210,24 @@ def _describe_set(validators: Sequence[Validator]) -> dict[str, object]:
     }
 
 
+def _describe_settings(
+    weight: int, powers: Iterable[AssetClass], admin: Address
+) -> dict[str, object]:
+    return {"weight": weight, "powers": describe_classes(powers), "admin": format_address(admin)}
+
+
 def _add_organisation(preview: Preview, client: Client, change: SetOrganisation) -> None:
     current: Json = client.get(f"/v1/organisations/{change.organisation}")
     admin = format_address(change.admin)
-    before = {**current, "powers": ", ".join(current["powers"]) or "none"}
-    after = {"weight": change.weight, "powers": describe_classes(change.powers), "admin": admin}
-    preview.add(f"Organisation {change.organisation}", _compare(before, after))
+    # Each value is parsed, so that the node cannot put its own words beside the signed ones.
+    types = field_types(Organisation)
+    weight, powers, old_admin = (
+        codec_for(types[name]).read(current[name], name) for name in ("weight", "powers", "admin")
+    )
+    before = _describe_settings(weight, powers, old_admin)
+    after = _describe_settings(change.weight, change.powers, change.admin)
+    organisation = quote_name(change.organisation)
+    preview.add(f"Organisation {organisation}", _compare(before, after))
     # The change also affects the admin account, which acts for the organisation:
     # - The account moves to this organisation, which is then called the account's sponsor.
     # - If the account is suspended, it is reactivated.
@@ -217,14 +239,14 @@ def _add_organisation(preview: Preview, client: Client, change: SetOrganisation)
         if sponsor["admin"] == admin:
             preview.warnings.append(
                 f"this change would fail with {AdminLockout.code}: {admin} is the admin account "
-                f"of {account.organisation}"
+                f"of {quote_name(account.organisation)}"
             )
     freeze_text = f"until {time_text(account.frozen_until_ms)}" if detail["is_frozen"] else "no"
     preview.add(
         f"Admin account {admin}",
         {
             "keys": describe_keys(account),
-            "sponsor": change_text(account.organisation, change.organisation),
+            "sponsor": change_text(quote_name(account.organisation), organisation),
             "status": change_text(account.status.name.lower(), AccountStatus.ACTIVE.name.lower()),
             "frozen": change_text(freeze_text, "no" if change.powers else freeze_text),
         },

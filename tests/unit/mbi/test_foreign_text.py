@@ -1,0 +1,221 @@
+"""Text that a node or a member chose cannot imitate rows, or push a summary off the screen."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import unicodedata
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+
+from ledger.instruments.accounts import address_of
+from ledger.values import format_address
+from mbi.cli.common.output import Output, escape_text, node_text, quote_name
+from tests.support.genesis import make_key
+from tests.unit.mbi.commands import mbi, mbi_error, mbi_json
+from tests.unit.mbi.fake_node import ID, SIMULATE, SUBMIT, FakeNode, problem
+
+pytestmark = pytest.mark.usefixtures("keys", "node")
+
+PADDED: Final = "Acme  \u2800powers"
+ESCAPED: Final = r"Acme \u0020\u2800powers"
+PAYEE: Final = format_address(address_of(make_key("payee").public_key))
+TRANSFER: Final = f"transfer --to {PAYEE} --asset issuer/MYR --amount 900000"
+SIGN: Final = "tx sign draft.json --from alice --yes --out signed.json"
+GIVES: Final = f"  gives  900,000.00 issuer/MYR (90000000 minor units) to {PAYEE}"
+FLOODS: Final = ["x" * 9000, "\n" * 9000, " " * 9000, "<" * 9000, "银" * 9000]
+FLOOD_NAMES: Final = ["letters", "line breaks", "spaces", "brackets", "wide letters"]
+
+
+@pytest.mark.parametrize(
+    ("text", "printed"),
+    [
+        ("a   b", r"a \u0020\u0020b"),
+        ("a \u2800 \u2800b", r"a \u2800 \u2800b"),
+        ("a\u3164b\u3000c\xa0d", r"a\u3164b\u3000c\u00a0d"),
+        ("a \u200d \ufe0f \u0323 b", r"a \u200d \ufe0f \u0323 b"),
+        ("a\U0001d159b\ue000", r"a\ud834\udd59b\ue000"),
+        ("a\n\tb", r"a\u000a\u0009b"),
+    ],
+)
+def test_everything_blank_but_a_single_space_is_escaped(text: str, printed: str) -> None:
+    assert escape_text(text) == escape_text(printed) == printed
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "Bank Rakyat (M) Bhd.",
+        "马来西亚 银行",
+        "银行",
+        "மலேசிய வங்கி க்\u200cஷ",
+        "بڠک نڬارا\u200c مليسيا",
+    ],
+)
+def test_an_ordinary_name_is_only_quoted(name: str) -> None:
+    assert escape_text(quote_name(name)) == f'"{name}"'
+
+
+def test_only_one_ascii_word_needs_no_quotes() -> None:
+    assert [quote_name(name) for name in ("Acme", 'a"b', "")] == ["Acme", r'"a\"b"', '""']
+
+
+def test_every_kind_of_output_is_escaped(capsys: pytest.CaptureFixture[str]) -> None:
+    output = Output(is_json=False)
+    for print_message in (output.text, output.note, output.warn, output.error):
+        print_message(PADDED)
+    output.fields({PADDED: PADDED, "list": [PADDED]})
+    output.table([PADDED], [[PADDED]])
+    assert "".join(capsys.readouterr()).count(ESCAPED) == 9
+
+
+def test_a_suggested_command_is_not_altered() -> None:
+    mbi(f"tx build {TRANSFER} --out 'my  draft.json'")
+    assert "tx sign 'my  draft.json' --from KEY" in mbi_error("tx decode 'my  draft.json'")
+    assert "localnet init --dir 'my  net'" in mbi_error("localnet status --dir 'my  net'")
+    mbi("localnet init --dir 'my  net' --validators 1 --observers 0")
+    home = "'my  net/nodes/gov-1'"
+    assert f"node peers --home {home} " in mbi_error(f"node init --home {home}")
+    Path("my  net/accounts/alice.pem").chmod(0o644)
+    key = "'my  net/accounts/alice.pem'"
+    assert f"chmod 600 {key}" in mbi_error("keys show alice --key-dir 'my  net/accounts'")
+
+
+def test_a_members_name_is_quoted_but_signed_as_it_is() -> None:
+    options = "--kind commercial --home h --address h:1 --unencrypted"
+    created = mbi_json(f"member new acme --name '{PADDED}' {options}")
+    assert created["organisation"]["name"] == PADDED
+    assert f'"{ESCAPED}"' in mbi("member show acme.toml").out
+    genesis = f"genesis new --network '{PADDED}' --start 2026-01-01 acme.toml --out g.json --yes"
+    _, out, err = mbi(f"{genesis} --json")
+    assert err.count(f'"{ESCAPED}"') == json.dumps(json.loads(out)["preview"]).count("Acme") == 2
+    assert json.loads(out)["preview"]["title"] == f'Genesis of the network "{ESCAPED}"'
+    assert json.loads(out)["network"] == json.loads(Path("g.json").read_text())["network"] == PADDED
+
+
+def test_an_error_in_another_partys_file_is_escaped() -> None:
+    Path("draft.json").write_text(json.dumps({PADDED: 1}))
+    Path("acme.toml").write_text(f'"{PADDED}" = 1')
+    for command in (SIGN, "member show acme.toml"):
+        assert ESCAPED in mbi_error(command)
+
+
+def test_display_names_in_queries_are_quoted(node: FakeNode) -> None:
+    node.status["network"] = PADDED
+    node.documents["/v1/organisations"] = [{"id": "acme", "name": PADDED}]
+    node.documents["/v1/licences"] = [{"holder": "acme", "scope": PADDED}]
+    node.documents[f"/v1/attestations/{ID}"] = [{"organisation_name": PADDED, "status": "valid"}]
+    holder = {"account": PAYEE, "name": PADDED, "organisation": "acme"}
+    holder |= {"amount": "1", "available": "1", "locked": "0"}
+    holders = {"items": [holder], "next_cursor": None, "decimals": 2, "supply": "1"}
+    node.documents["/v1/assets/issuer/MYR/holders"] = holders | {"height": 1, "time_ms": 1}
+    queries = ("organisation list", "licence list", f"attestation show {ID}")
+    for command in ("status", "asset holders issuer/MYR", *queries):
+        assert f'"{ESCAPED}"' in mbi(command).out
+        assert PADDED in mbi(f"{command} --json").out
+
+
+def test_a_preview_escapes_the_memo_and_the_networks_name(node: FakeNode) -> None:
+    node.status["network"] = PADDED
+    mbi(f"tx build {TRANSFER} --memo {shlex.quote(PADDED)} --out draft.json")
+    _, out, err = mbi(f"{SIGN} --json")
+    assert err.count(f'"{ESCAPED}"') == 2
+    (general,) = (s for s in json.loads(out)["preview"]["sections"] if s["heading"] == "General")
+    assert general["values"]["memo"] == f'"{ESCAPED}"'
+    assert mbi_json("tx decode signed.json")["memo"] == PADDED
+
+
+def test_a_node_chooses_no_label_in_a_preview(node: FakeNode) -> None:
+    holding = {"account": "x Summary for you", "asset": "issuer/MYR", "amount": "1", "gives": "5"}
+    node.documents[SIMULATE]["changes"] = [{"type": "holding", "before": None, "after": holding}]
+    mbi(f"tx build {TRANSFER} --out draft.json")
+    shown = mbi(SIGN).err
+    assert 'holding "x Summary for you" issuer/MYR' in shown
+    assert shown.count("gives") == 1
+
+
+# --- The summary stays on the screen --------------------------------------------------------------
+
+
+def last_screen(text: str) -> str:
+    """Return the lines that begin within the last 24 rows of a terminal with 80 columns."""
+    lines: list[str] = []
+    rows = 0
+    for line in reversed(text.splitlines()):
+        cells = sum(2 if unicodedata.east_asian_width(item) == "W" else 1 for item in line)
+        rows += max(1, -(-cells // 80))
+        if rows > 24:
+            break
+        lines.insert(0, line)
+    return "\n".join(lines)
+
+
+@pytest.mark.parametrize(
+    ("operation", "last_row"),
+    [
+        (TRANSFER, GIVES),
+        (f"set_status --account {PAYEE} --status suspended", "  does  set_status (see above)"),
+    ],
+)
+def test_the_summary_is_just_above_the_fingerprint(operation: str, last_row: str) -> None:
+    mbi(f"tx build {operation} --out draft.json")
+    _, out, err = mbi(f"{SIGN} --json")
+    heading, row = err.partition("Fingerprint:")[0].splitlines()[-2:]
+    assert (heading.startswith("Summary for "), row) == (True, last_row)
+    assert json.loads(out)["preview"]["sections"][-1]["heading"].startswith("Summary for ")
+
+
+@pytest.mark.parametrize("flood", FLOODS, ids=FLOOD_NAMES)
+@pytest.mark.parametrize("is_refused", [False, True])
+def test_a_nodes_warnings_leave_the_summary_on_the_screen(
+    node: FakeNode, flood: str, *, is_refused: bool
+) -> None:
+    mbi(f"tx build {TRANSFER} --out draft.json")
+    node.status |= {"ready": False, "reason": flood, "network": flood}
+    node.documents[SIMULATE] |= {"would_succeed": False, "code": flood, "detail": flood}
+    if is_refused:
+        node.documents[SIMULATE] = problem(400, "invalid", flood)
+    shown = mbi(SIGN).err
+    assert shown.count("\nwarning: ") == 2
+    assert GIVES in last_screen(shown)
+
+
+def test_the_reason_for_signing_offline_is_cut(node: FakeNode) -> None:
+    mbi(f"tx build {TRANSFER} --out draft.json")
+    node.status["chain_id"] = "x" * 9000
+    assert "90000000 minor units" in last_screen(mbi(f"{SIGN} --chain-id {ID}").err)
+
+
+@pytest.mark.parametrize("flood", FLOODS[:2], ids=FLOOD_NAMES[:2])
+@pytest.mark.parametrize("outcome", ["rejected", "failed", "duplicate", "finalized", 400, 503])
+def test_a_nodes_response_to_a_submission_is_cut(
+    node: FakeNode, flood: str, outcome: str | int
+) -> None:
+    if isinstance(outcome, int):
+        node.documents[SUBMIT] = problem(outcome, "not_ready", flood)
+    else:
+        fields = dict.fromkeys(("code", "detail", "original_id", "height"), flood)
+        node.documents[SUBMIT] |= {"status": outcome, **fields}
+    _, out, err = mbi(f"tx op {TRANSFER} --from alice", None)
+    assert GIVES in last_screen(err + out)
+
+
+def test_a_nodes_text_is_cut_only_above_512_characters() -> None:
+    assert node_text("x" * 512) == "x" * 512
+    assert node_text("x" * 513) == "x" * 509 + "..."
+
+
+@pytest.mark.parametrize(
+    ("path", "document"),
+    [
+        ("/v1/assets/issuer/MYR", {"asset": {"id": "issuer/MYR", "decimals": 9000}}),
+        ("/v1/assets/issuer/MYR", {"asset": {"id": "issuer/MYR", "decimals": -2}}),
+        ("/v1/parameters", {"validity_window_ms": -(10**300)}),
+    ],
+)
+def test_a_node_cannot_stretch_a_number(node: FakeNode, path: str, document: Any) -> None:
+    mbi(f"tx build {TRANSFER} --out draft.json")
+    node.documents[path] = document
+    assert "use another node" in mbi_error(SIGN, 5)
