@@ -91,7 +91,7 @@ export function Account({ address, parties }) {
   const party = parties?.[address];
   const tooltip = party?.organisation_name ? `${address} (${party.organisation_name})` : address;
   const name = party?.name ?? shortAddress(address);
-  return html`<a href="account/${address}" title=${tooltip}><bdi>${name}</bdi></a>`;
+  return html`<a href="account/${address}" title=${tooltip} dir="auto">${name}</a>`;
 }
 
 /**
@@ -101,7 +101,7 @@ export function Account({ address, parties }) {
 export function Organisations({ ids, names, showsIds = false }) {
   return ids.map((id, index) => [
     index > 0 && " and ",
-    html`<a href="organisations#${id}"><bdi>${names[id]}</bdi></a>`,
+    html`<a href="organisations#${id}" dir="auto">${names[id]}</a>`,
     showsIds && html` <span class="muted">(<span class="id">${id}</span>)</span>`,
   ]);
 }
