@@ -45,7 +45,7 @@ class ProgressDisplay:
     def note(self, line: str) -> None:
         """Erase the progress bar, and print a line that later updates do not overwrite."""
         self.close()
-        self._output.note(line)
+        self._output.row(line, "dim", err=True)  # The figures of a search are aligned.
         self._printed_at_s = time.monotonic()
 
     def close(self) -> None:

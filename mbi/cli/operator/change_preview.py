@@ -227,7 +227,6 @@ def _add_organisation(preview: Preview, client: Client, change: SetOrganisation)
     before = _describe_settings(weight, powers, old_admin)
     after = _describe_settings(change.weight, change.powers, change.admin)
     organisation = quote_name(change.organisation)
-    preview.add(f"Organisation {organisation}", _compare(before, after))
     # The change also affects the admin account, which acts for the organisation:
     # - The account moves to this organisation, which is then called the account's sponsor.
     # - If the account is suspended, it is reactivated.
@@ -251,3 +250,5 @@ def _add_organisation(preview: Preview, client: Client, change: SetOrganisation)
             "frozen": change_text(freeze_text, "no" if change.powers else freeze_text),
         },
     )
+    # The signed values come last, so that an account with many keys cannot push them out of sight.
+    preview.add(f"Organisation {organisation}", _compare(before, after))

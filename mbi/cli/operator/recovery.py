@@ -12,6 +12,7 @@ from pathlib import Path
 from ledger.errors import InvalidValueError
 from ledger.json_codec import from_json
 from ledger.validators import Validator, ValidatorSet, mask_of
+from ledger.values import validate_node_name
 from mbi.cli.common.base import Session
 from mbi.errors import MbiError, OperationFailed, UsageError
 from mbi.results import Json
@@ -122,4 +123,6 @@ def _ask_for_validators(
 
 def _read_validator(status: Json) -> Validator:
     fields = {name: status[name] for name in Validator.__struct_fields__}
-    return from_json(Validator, fields, "validators")
+    validator = from_json(Validator, fields, "validators")
+    validate_node_name(validator.name)
+    return validator

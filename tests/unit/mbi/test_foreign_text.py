@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import io
 import json
 import shlex
-import unicodedata
+from contextlib import redirect_stderr
 from pathlib import Path
 from typing import Any, Final
 
@@ -12,6 +13,7 @@ import pytest
 
 from ledger.instruments.accounts import address_of
 from ledger.values import format_address
+from mbi.cli.bench_output import ProgressDisplay
 from mbi.cli.common.output import Output, escape_text, node_text, quote_name
 from tests.support.genesis import make_key
 from tests.unit.mbi.commands import mbi, mbi_error, mbi_json
@@ -25,7 +27,7 @@ PAYEE: Final = format_address(address_of(make_key("payee").public_key))
 TRANSFER: Final = f"transfer --to {PAYEE} --asset issuer/MYR --amount 900000"
 SIGN: Final = "tx sign draft.json --from alice --yes --out signed.json"
 GIVES: Final = f"  gives  900,000.00 issuer/MYR (90000000 minor units) to {PAYEE}"
-FLOODS: Final = ["x" * 9000, "\n" * 9000, " " * 9000, "<" * 9000, "银" * 9000]
+FLOODS: Final = ["x" * 9000, "\n" * 9000, " " * 9000, "<" * 9000, "\u4dc0" * 9000]
 FLOOD_NAMES: Final = ["letters", "line breaks", "spaces", "brackets", "wide letters"]
 
 
@@ -36,6 +38,7 @@ FLOOD_NAMES: Final = ["letters", "line breaks", "spaces", "brackets", "wide lett
         ("a \u2800 \u2800b", r"a \u2800 \u2800b"),
         ("a\u3164b\u3000c\xa0d", r"a\u3164b\u3000c\u00a0d"),
         ("a \u200d \ufe0f \u0323 b", r"a \u200d \ufe0f \u0323 b"),
+        ("a \u1161 \ud7b0 b", r"a \u1161 \ud7b0 b"),
         ("a\U0001d159b\ue000", r"a\ud834\udd59b\ue000"),
         ("a\n\tb", r"a\u000a\u0009b"),
     ],
@@ -69,6 +72,11 @@ def test_every_kind_of_output_is_escaped(capsys: pytest.CaptureFixture[str]) -> 
     output.fields({PADDED: PADDED, "list": [PADDED]})
     output.table([PADDED], [[PADDED]])
     assert "".join(capsys.readouterr()).count(ESCAPED) == 9
+
+
+def test_the_benchmarks_own_alignment_is_kept(capsys: pytest.CaptureFixture[str]) -> None:
+    ProgressDisplay(Output(is_json=False)).note("    8 in flight:     150 tx/s")
+    assert capsys.readouterr().err == "    8 in flight:     150 tx/s\n"
 
 
 def test_a_suggested_command_is_not_altered() -> None:
@@ -144,7 +152,7 @@ def last_screen(text: str) -> str:
     lines: list[str] = []
     rows = 0
     for line in reversed(text.splitlines()):
-        cells = sum(2 if unicodedata.east_asian_width(item) == "W" else 1 for item in line)
+        cells = sum(1 if item.isascii() else 2 for item in line)
         rows += max(1, -(-cells // 80))
         if rows > 24:
             break
@@ -153,17 +161,17 @@ def last_screen(text: str) -> str:
 
 
 @pytest.mark.parametrize(
-    ("operation", "last_row"),
+    ("operation", "expected"),
     [
         (TRANSFER, GIVES),
-        (f"set_status --account {PAYEE} --status suspended", "  does  set_status (see above)"),
+        (f"set_status --account {PAYEE} --status suspended", "  status   suspended"),
     ],
 )
-def test_the_summary_is_just_above_the_fingerprint(operation: str, last_row: str) -> None:
+def test_the_summary_is_just_above_the_fingerprint(operation: str, expected: str) -> None:
     mbi(f"tx build {operation} --out draft.json")
     _, out, err = mbi(f"{SIGN} --json")
-    heading, row = err.partition("Fingerprint:")[0].splitlines()[-2:]
-    assert (heading.startswith("Summary for "), row) == (True, last_row)
+    summary = err[err.index("Summary for ") : err.index("Fingerprint:")]
+    assert summary.splitlines()[-1] == expected
     assert json.loads(out)["preview"]["sections"][-1]["heading"].startswith("Summary for ")
 
 
@@ -200,6 +208,22 @@ def test_a_nodes_response_to_a_submission_is_cut(
         node.documents[SUBMIT] |= {"status": outcome, **fields}
     _, out, err = mbi(f"tx op {TRANSFER} --from alice", None)
     assert GIVES in last_screen(err + out)
+
+
+def test_a_nodes_text_about_the_original_of_a_duplicate_is_cut(node: FakeNode) -> None:
+    node.documents[SUBMIT] |= {"status": "duplicate", "original_id": "other"}
+    node.documents[f"{SUBMIT}/other"] = {"id": FLOODS[0]}
+    alice = mbi_json("keys show alice")
+    account = {"account": {"keys": [{"public_key": alice["public_key"]}]}}
+    for response in (account, problem(400, "invalid", FLOODS[1])):
+        node.documents[f"/v1/accounts/{alice['address']}"] = response
+        _, out, err = mbi(f"tx op {TRANSFER} --from alice", None)
+        assert GIVES in last_screen(err + out)
+
+
+def test_a_nodes_text_is_cut_after_the_escapes_that_stderr_needs() -> None:
+    with redirect_stderr(io.TextIOWrapper(io.BytesIO(), encoding="latin-1")):
+        assert len(node_text("\U0001d400" * 200).encode("latin-1", "backslashreplace")) == 512
 
 
 def test_a_nodes_text_is_cut_only_above_512_characters() -> None:

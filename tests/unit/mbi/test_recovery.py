@@ -79,6 +79,7 @@ def test_a_home_without_keys_gets_a_warning(home: Path) -> None:
         ("/v1/consensus", {"validators": [7]}),
         ("/v1/consensus", {"validators": [{"name": "gov-1", "voting": True}]}),
         ("/v1/consensus", {"validators": [ITEM]}),
+        ("/v1/consensus", {"validators": [ITEM | {"voting": True, "name": "all is well"}]}),
         ("/v1/consensus", {"validators": [ITEM | {"voting": True, "node_key": []}]}),
     ],
 )
