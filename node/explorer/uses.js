@@ -4,7 +4,7 @@
 // histories, so no amount of them can displace an example or make it harder to find.
 import { html } from "./vendor/preact-htm.js";
 import { requestAll, useResource } from "./api.js";
-import { Name, Section } from "./components.js";
+import { Section } from "./components.js";
 import { assetPath, isSandboxFor, shortAddress } from "./format.js";
 import { useRefreshKey } from "./live.js";
 
@@ -130,10 +130,10 @@ export function Uses() {
   <//>`;
 }
 
-/** Return the display names for an account's address, an organisation's id, or a list of them. */
+/** Return the display names, in bold, for an account's address, an organisation's id, or a list of them. */
 function namesOf(ids, { parties, organisations }) {
   const nameOf = (id) => organisations[id] ?? parties[id]?.name ?? shortAddress(id);
-  return [ids].flat().map((id, index) => [index > 0 && " and ", html`<${Name} text=${nameOf(id)} />`]);
+  return [ids].flat().map((id, index) => [index > 0 && " and ", html`<b dir="auto">${nameOf(id)}</b>`]);
 }
 
 /** Return the first example of a use as `{ use, event, transaction }`, or null if there is none. */
