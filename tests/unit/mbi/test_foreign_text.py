@@ -172,6 +172,7 @@ def test_the_summary_is_just_above_the_fingerprint(operation: str, expected: str
     _, out, err = mbi(f"{SIGN} --json")
     summary = err[err.index("Summary for ") : err.index("Fingerprint:")]
     assert summary.splitlines()[-1] == expected
+    assert "in the summary  only the decimals" in err
     assert json.loads(out)["preview"]["sections"][-1]["heading"].startswith("Summary for ")
 
 
