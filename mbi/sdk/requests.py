@@ -20,6 +20,10 @@ from mbi.sdk.urls import plain_text
 if TYPE_CHECKING:
     from mbi import ops
 
+NO_COMMAS_RULE: Final = (
+    "an amount has no commas or thousands separators, and uses a point for decimals"
+)
+
 _DECIMAL_NUMBER: Final = re.compile(r"([0-9]{1,19})(?:\.([0-9]+))?")
 
 
@@ -94,6 +98,8 @@ def minor_units(text: str, decimals: int) -> int:
     Raises:
         UsageError: The text is not a plain number, or has more decimals than the asset.
     """
+    if "," in text:  # No correction is suggested, because 1,50 could mean 1.50 or 150.
+        raise UsageError(f"amount {quote_input(text)} is invalid: {NO_COMMAS_RULE}")
     match = _DECIMAL_NUMBER.fullmatch(text)
     whole, fraction = match.groups(default="") if match else ("", "")
     if match is None or len(fraction) > decimals:

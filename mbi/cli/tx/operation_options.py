@@ -56,7 +56,7 @@ from ledger.values import (
 from mbi.cli.common.base import MINOR_UNITS_ADVICE, Session, expand_tilde, require_asset_id
 from mbi.cli.common.units import asset_of, is_relative_time, is_structure, parse_time
 from mbi.errors import NotReady, UsageError
-from mbi.sdk.requests import minor_units
+from mbi.sdk.requests import NO_COMMAS_RULE, minor_units
 
 OPTION_DEFAULTS: Final = {
     "salt": 0,
@@ -282,7 +282,11 @@ class _ValueParser(NamedTuple):
         words = _split_fields(text, tuple(types))
         if len(words) != len(types):
             problem = f"{option}: expected '{' '.join(types).upper()}', got {quote_input(text)}"
-            raise UsageError(f"{problem}; {MINOR_UNITS_ADVICE}" if "minor" in words else problem)
+            if "minor" in words:
+                problem += f"; {MINOR_UNITS_ADVICE}"
+            elif _has_amounts(structure) and text[:1].isdigit():
+                problem += f"; {NO_COMMAS_RULE}"  # The list was split at a comma in an amount.
+            raise UsageError(problem)
         texts = dict(zip(types, words, strict=True))
         parser = self.inside(structure, texts)
         return structure(**{name: parser.parse(texts[name], types[name], option) for name in types})
@@ -300,6 +304,8 @@ class _ValueParser(NamedTuple):
             try:
                 amount = minor_units(text, decimals)
             except UsageError as error:
+                if "," in text:
+                    raise  # Advice on minor units would distract from the cause.
                 raise UsageError(f"{error}; {MINOR_UNITS_ADVICE}") from error
             limits = f"{units_text(amount_min, decimals)} to {units_text(AMOUNT_MAX, decimals)}"
         if not amount_min <= amount <= AMOUNT_MAX:
