@@ -41,7 +41,14 @@ from mbi.cli.common.keystore import KeyStore
 from mbi.cli.common.output import Output, escape_controls, print_stream_line
 from mbi.cli.common.signals import has_signal_arrived, interrupt_on_signals
 from mbi.cli.common.units import parse_time
-from mbi.errors import OperationFailed, OutcomeUnknown, Unreachable, UsageError, command_line
+from mbi.errors import (
+    OperationFailed,
+    OutcomeUnknown,
+    ProcessFailed,
+    Unreachable,
+    UsageError,
+    command_line,
+)
 from mbi.localnet import processes, sample
 from mbi.localnet.builder import (
     add_node,
@@ -281,7 +288,7 @@ def start(session: Session, network: LocalNetwork) -> None:
     _warn_of_edited_genesis(session.output, network)
     with _locked(network) as network:
         _start_nodes(session, network.nodes)
-    _wait_ready(session, network.nodes, timeout_s)
+    _wait_ready(session, network, network.nodes, timeout_s)
     _print_status(session, network)
 
 
@@ -529,7 +536,7 @@ def node_start(session: Session, name: str, network: LocalNetwork, no_wait: bool
             raise OperationFailed(f"node {name} is already running")
         _start_nodes(session, [node])
     if not no_wait:
-        _wait_ready(session, [node], timeout_s)
+        _wait_ready(session, network, [node], timeout_s)
     session.output.result(processes.node_status(node), f"node {name} started")
 
 
@@ -553,7 +560,7 @@ def node_add(session: Session, name: str, network: LocalNetwork) -> None:
         with session.output.busy("creating keys and database"):
             network, node = add_node(network, name)
         _start_nodes(session, [node])
-    _wait_ready(session, [node], timeout_s)
+    _wait_ready(session, network, [node], timeout_s)
     message = f"node {name} is running as an observer at {node.http}"
     session.output.result(processes.node_status(node), message)
     propose = command_line(
@@ -595,10 +602,22 @@ def _warn_of_edited_genesis(output: Output, network: LocalNetwork) -> None:
         )
 
 
-def _wait_ready(session: Session, nodes: Sequence[NodeEntry], timeout_s: float) -> None:
+def _wait_ready(
+    session: Session, network: LocalNetwork, nodes: Sequence[NodeEntry], timeout_s: float
+) -> None:
     try:
         with session.output.busy("waiting until the nodes are ready"):
             processes.wait_ready(nodes, timeout_s)
+    except ProcessFailed as error:
+        if not any(map(processes.has_lost_database, nodes)):
+            raise
+        # The node's own advice is for production, where the ledger must be kept.
+        reset = command_line("localnet", "reset", "--dir", network.directory)
+        raise ProcessFailed(
+            "a node's database is missing or corrupt. To start again from the genesis, run "
+            f"`{reset}`, which deletes all blocks of every node. To keep them, follow the "
+            f"node's advice instead: {error}"
+        ) from error
     except Unreachable as error:
         advice = "repeat the command with --timeout SECONDS"
         if len(nodes) == 1:  # The commands for one node fail if they are repeated.

@@ -270,6 +270,13 @@ def log_tail(path: Path, lines: int = LOG_TAIL_LINES) -> list[str]:
         return []
 
 
+def has_lost_database(node: NodeEntry) -> bool:
+    """Return whether a node's last start failed because its database is missing or corrupt."""
+    # A node that cannot start ends its log with an error code and a colon.
+    codes = ("store_missing:", "store_corrupt:")
+    return any(line.startswith(codes) for line in log_tail(node.log_path, lines=1))
+
+
 def describe_exit(return_code: int) -> str:
     """Return "exited with code 2", or "exited with signal SIGKILL" for a negative return code."""
     if return_code < 0:
