@@ -22,6 +22,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable
 from contextlib import closing, suppress
+from datetime import UTC, datetime
 from http import HTTPStatus
 from typing import Any, Final, NamedTuple
 
@@ -189,6 +190,7 @@ class Generator:
         usage_before = await sample_usage(self._target)
         self._started_s = time.monotonic()
         self._last_tick_wall_s = time.time()
+        self.recording.started = datetime.fromtimestamp(self._last_tick_wall_s, UTC)
         self.recording.load_s = self._stage.duration_s
         is_closed_loop = self._stage.concurrency is not None
         try:

@@ -18,6 +18,7 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
+from datetime import datetime
 from itertools import pairwise
 from statistics import median_low
 from typing import Any, Final
@@ -68,6 +69,8 @@ class Recording:
     stage: Stage
     load_s: float = 0.0
     """Duration of the load. It is less than the planned duration if the stage ended early."""
+    started: datetime | None = None
+    """The start of the stage on the wall clock, or None if its load has not begun."""
     due_s: dict[int, float] = field(default_factory=dict)
     """Time at which each sent transaction was due."""
     sent_s: dict[int, float] = field(default_factory=dict)

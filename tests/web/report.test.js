@@ -43,6 +43,8 @@ test("the report of an interrupted run gives its figures, and says what was not 
   assert.match(await page.locator("#lead").innerText(), /interrupted/);
   const checks = await page.getByRole("row", { name: "Integrity checks" }).innerText();
   assert.match(checks, /incomplete: the run ended before the checks/);
+  const started = await page.getByRole("row", { name: "Load started" }).innerText();
+  assert.match(started, /\d{4}-\d\d-\d\dT[\d:.]+\+00:00, which is second 0/);
 
   await page.addInitScript(recordChartLabels);
   await page.reload();

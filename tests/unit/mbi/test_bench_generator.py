@@ -9,6 +9,7 @@ import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
+from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 
 import msgpack
@@ -20,7 +21,14 @@ from mbi.bench.load import Load, Stage
 from mbi.bench.recording import Recording
 from mbi.errors import Unreachable
 from mbi.sdk.urls import NodeUrl
-from tests.unit.mbi.test_bench import KEYS, SEARCH, make_target, result_of_search, stage_with
+from tests.unit.mbi.test_bench import (
+    KEYS,
+    SEARCH,
+    make_target,
+    result_of,
+    result_of_search,
+    stage_with,
+)
 
 IN_FLIGHT = 4
 DEADLINE_S = 30
@@ -165,6 +173,17 @@ async def test_slow_admission_and_a_late_block_do_not_raise_the_number_in_flight
         assert len(recording.sent_s) == IN_FLIGHT
         node.blocks["/v1/blocks/1/ids"] = msgpack.packb([1, 0, ids, []])
         await until(lambda: len(node.mempool) == IN_FLIGHT)
+
+
+async def test_the_result_gives_the_time_at_which_the_load_started() -> None:
+    before = datetime.now(UTC) - timedelta(milliseconds=1)  # The result omits microseconds.
+    node = Node()
+    async with closed_loop(node) as recording:
+        await until(lambda: node.mempool)
+        after = datetime.now(UTC)
+    started = result_of(started=recording.started)["load_started"]
+    assert started.endswith("+00:00")
+    assert before <= datetime.fromisoformat(started) <= after
 
 
 async def test_nothing_more_is_sent_while_no_node_responds() -> None:
