@@ -132,8 +132,8 @@ def _create_database(
 ) -> None:
     from ledger.validators import ValidatorSet
     from mbi.cli.operator.homes import MemberUpdate, install_genesis, setup_warnings
-    from mbi.cli.operator.recovery import check_recovery
-    from node.home.directory import DATA, checkpoint_texts, init_home, is_observer_home
+    from mbi.cli.operator.recovery import check_recovery, is_certainly_observer
+    from node.home.directory import DATA, checkpoint_texts, init_home
     from node.home.members import read_members
     from storage.signer import require_no_database
 
@@ -146,8 +146,9 @@ def _create_database(
             require_no_database(home / DATA)
             known_set = ValidatorSet(genesis.validators)
             warnings += check_recovery(session, home, genesis_id, known_set, force=force)
+            is_observer = is_certainly_observer(home, genesis, update.after.values())
             trusted_hashes, checkpoint_warnings = collect_checkpoints(
-                session, genesis, genesis_id, trusted_hashes, is_observer=is_observer_home(home)
+                session, genesis, genesis_id, trusted_hashes, is_observer=is_observer
             )
             warnings += checkpoint_warnings
         message = init_home(home, rejoin=rejoin, checkpoints=trusted_hashes)

@@ -7,9 +7,11 @@ because a false response can only cause a needless refusal, or a quarantine that
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from pathlib import Path
 
 from ledger.errors import InvalidValueError
+from ledger.genesis import Genesis
 from ledger.json_codec import from_json
 from ledger.validators import Validator, ValidatorSet, mask_of
 from ledger.values import validate_node_name
@@ -18,6 +20,7 @@ from mbi.errors import MbiError, OperationFailed, UsageError
 from mbi.results import Json
 from mbi.sdk.client import Client
 from node.home.directory import NODE_KEY, is_observer_home, read_node_key
+from node.home.members import Member
 from storage.errors import READ_RECOVERY_GUIDE
 
 
@@ -97,6 +100,20 @@ def check_recovery(
                 f"{READ_RECOVERY_GUIDE}"
             )
     return warnings
+
+
+def is_certainly_observer(home: Path, genesis: Genesis, members: Iterable[Member]) -> bool:
+    """Return whether a node has no consensus key, and no file lists it as a validator.
+
+    The keys alone do not show this, because a validator's consensus key may be restored later.
+    """
+    if not is_observer_home(home):
+        return False
+    validators = list(genesis.validators)
+    for member in members:
+        validators += member.ledger_validators()
+    node_id = read_node_key(home).node_id
+    return all(validator.node_key != node_id for validator in validators)
 
 
 def _ask_for_validators(

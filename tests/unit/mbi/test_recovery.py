@@ -181,6 +181,8 @@ def test_without_a_source_only_an_observer_needs_no_given_checkpoint(
 
     shutil.rmtree(home / "data")
     (home / "keys/validator.pem").unlink()
+    (home / "keys/node.pem").unlink()
+    mbi(f"keys new node --unencrypted --key-dir {home / 'keys'}")
     (warning,) = mbi_json(command)["warnings"]
     assert "retired keys could lead this node onto a fork" in warning
     assert stored_checkpoints(home) == []
@@ -196,6 +198,16 @@ def test_a_node_of_a_stopped_chain_is_a_source(home: Path, source: FakeNode) -> 
 def test_a_home_without_a_node_key_needs_a_checkpoint(home: Path) -> None:
     shutil.rmtree(home / "keys")
     assert mbi_json(f"node rejoin --home {home}", 2)["error"]["code"] == "checkpoint_required"
+
+
+@pytest.mark.usefixtures("node")
+def test_a_validator_without_its_consensus_key_needs_a_checkpoint(home: Path) -> None:
+    # One validator is in the genesis. The other has joined later, and is only in its member file.
+    mbi("member new acme --name Acme --kind commercial --home later --address h:1 --unencrypted")
+    for own_home in (home, Path("later")):
+        (own_home / "keys/validator.pem").unlink()
+    for options in (f"--home {home}", f"--home later --genesis {home / 'genesis.json'} acme.toml"):
+        assert mbi_json(f"node rejoin {options}", 2)["error"]["code"] == "checkpoint_required"
 
 
 def test_the_help_names_the_command_to_use_instead() -> None:
