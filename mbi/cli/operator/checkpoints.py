@@ -20,6 +20,7 @@ from ledger.block import block_hash
 from ledger.genesis import Genesis, chain_id, genesis_block
 from ledger.values import Digest, Epoch, checkpoint_text
 from mbi.cli.common.base import Session
+from mbi.cli.common.output import node_text
 from mbi.cli.common.staleness import stale_reason
 from mbi.errors import MbiError, UsageError
 from mbi.results import Json
@@ -152,7 +153,12 @@ def collect_checkpoints(
             )
     if reported.problem is None:
         return given | reported.latest, []
-    finding = f"cannot learn the latest checkpoint ({reported.problem})"
+    problem = node_text(reported.problem)
+    # Even a stale node can show that the genesis's checkpoint, or a given one, is outdated.
+    reached_epoch = max(reported.listed, default=0)
+    if reached_epoch > max(given, default=0):
+        problem += f"; it has already reached epoch {reached_epoch}"
+    finding = f"cannot learn the latest checkpoint ({problem})"
     if given:
         return given, [f"{finding}, so the database has only what --checkpoint gave"]
     if is_observer:

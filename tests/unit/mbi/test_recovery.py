@@ -210,6 +210,17 @@ def test_a_validator_without_its_consensus_key_needs_a_checkpoint(home: Path) ->
         assert mbi_json(f"node rejoin {options}", 2)["error"]["code"] == "checkpoint_required"
 
 
+def test_a_stale_node_still_shows_that_a_checkpoint_is_outdated(
+    home: Path, source: FakeNode
+) -> None:
+    source.status |= {"ready": False, "state": "starting", "reason": "x" * 9000}
+    source.documents["/readyz/reads"] = NOT_READY
+    refusal = mbi_error(f"node rejoin --home {home}")
+    warning = mbi_json(f"node rejoin --home {home} --checkpoint {FIRST}")["warnings"][-1]
+    for message in (refusal, warning):
+        assert "x...; it has already reached epoch 2" in message
+
+
 def test_the_help_names_the_command_to_use_instead() -> None:
     init = " ".join(mbi("node init --help").out.split())
     assert "Never use this command with a key that has voted on this chain" in init
