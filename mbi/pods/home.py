@@ -63,7 +63,8 @@ class Restore(Struct, frozen=True, forbid_unknown_fields=True):
     """The chain height from which a snapshot is used. Below it, the node replays all blocks if they
     are still available, and so gets the complete history."""
     url: str | None = None
-    """A node outside the release, which is used if no node of the release is ready."""
+    """A node outside the release. It supplies a checkpoint, or a snapshot if no node of the release
+    can."""
     checkpoint: str | None = None
     """A trusted block hash, as ``EPOCH:HASH``. If the validator set has changed, a snapshot from
     ``url`` needs it, because former validators could have forged the snapshot. A node that fetches

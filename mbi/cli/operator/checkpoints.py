@@ -6,7 +6,7 @@ section 10.5). A node that replays the chain therefore keeps checkpoints in its 
 
 A running node is believed without a proof, because a chain that has stopped may have none. A
 dishonest node can thus supply an outdated checkpoint, which protects less, or a false one, which
-the new node never reaches.
+the new node reaches only on a fork.
 """
 
 from __future__ import annotations

@@ -162,8 +162,8 @@ async def read_readiness(node: Node) -> ReadinessReport:
     """Readiness probe for queries. Returns 200 if this node's data is up to date.
 
     Unlike `/readyz`, it also succeeds while the network has no quorum. It fails with status 503
-    while the node is starting, far behind or halted, or has been cut off from the validators for
-    more than a minute.
+    while the node is starting, far behind, before its checkpoint or halted, or has been cut off
+    from the validators for more than a minute.
     """
     return _require_passed(node.readiness.assess().read_checks)
 
