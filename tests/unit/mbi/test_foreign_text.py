@@ -160,20 +160,24 @@ def last_screen(text: str) -> str:
     return "\n".join(lines)
 
 
-@pytest.mark.parametrize(
-    ("operation", "expected"),
-    [
-        (TRANSFER, GIVES),
-        (f"set_status --account {PAYEE} --status suspended", "  status   suspended"),
-    ],
-)
-def test_the_summary_is_just_above_the_fingerprint(operation: str, expected: str) -> None:
-    mbi(f"tx build {operation} --out draft.json")
+def test_the_summary_is_just_above_the_fingerprint() -> None:
+    mbi(f"tx build {TRANSFER} --out draft.json")
     _, out, err = mbi(f"{SIGN} --json")
     summary = err[err.index("Summary for ") : err.index("Fingerprint:")]
-    assert summary.splitlines()[-1] == expected
-    assert "in the summary  only the decimals" in err
+    assert summary.splitlines()[-1] == GIVES
+    assert "only the decimals; the rest is signed" in err
     assert json.loads(out)["preview"]["sections"][-1]["heading"].startswith("Summary for ")
+
+
+def test_a_node_puts_nothing_between_the_operations_and_their_summary(node: FakeNode) -> None:
+    mbi(f"tx build set_status --account {PAYEE} --status suspended --out draft.json")
+    mbi(f"tx build {TRANSFER} --add-to draft.json")
+    node.status["network"] = FLOODS[0]
+    holding = {"account": FLOODS[0], "asset": "issuer/MYR", "amount": "1"}
+    node.documents[SIMULATE]["changes"] = [{"type": "holding", "before": None, "after": holding}]
+    screen = last_screen(mbi(SIGN).err)
+    assert "status   suspended" in screen
+    assert "set_status (see above)" in screen
 
 
 @pytest.mark.parametrize("flood", FLOODS, ids=FLOOD_NAMES)
