@@ -14,7 +14,7 @@ from ledger.errors import InvalidValueError
 from ledger.genesis import Genesis
 from ledger.json_codec import from_json
 from ledger.validators import Validator, ValidatorSet, mask_of
-from ledger.values import validate_node_name
+from ledger.values import PublicKey, validate_node_name
 from mbi.cli.common.base import Session
 from mbi.errors import MbiError, OperationFailed, UsageError
 from mbi.results import Json
@@ -112,8 +112,8 @@ def is_certainly_observer(home: Path, genesis: Genesis, members: Iterable[Member
     validators = list(genesis.validators)
     for member in members:
         validators += member.ledger_validators()
-    node_id = read_node_key(home).node_id
-    return all(validator.node_key != node_id for validator in validators)
+    node_key = PublicKey(read_node_key(home).node_id)
+    return all(validator.node_key != node_key for validator in validators)
 
 
 def _ask_for_validators(
