@@ -5,6 +5,8 @@ from __future__ import annotations
 import io
 import json
 import shlex
+import subprocess
+import sys
 from contextlib import redirect_stderr
 from pathlib import Path
 from typing import Any, Final
@@ -14,7 +16,9 @@ import pytest
 from ledger.instruments.accounts import address_of
 from ledger.values import format_address
 from mbi.cli.bench_output import ProgressDisplay
+from mbi.cli.common.base import Session
 from mbi.cli.common.output import Output, escape_text, node_text, quote_name
+from mbi.sdk.client import Client
 from tests.support.genesis import make_key
 from tests.unit.mbi.commands import mbi, mbi_error, mbi_json
 from tests.unit.mbi.fake_node import ID, SIMULATE, SUBMIT, FakeNode, problem
@@ -195,6 +199,14 @@ def test_a_nodes_warnings_leave_the_summary_on_the_screen(
     assert GIVES in last_screen(shown)
 
 
+def test_a_nodes_warning_gets_no_names_of_keys(node: FakeNode) -> None:
+    # A name would lend the warning trust, and would lengthen it after the cut.
+    mbi(f"tx build {TRANSFER} --out draft.json")
+    alice = mbi_json("keys show alice")["address"]
+    node.status |= {"ready": False, "reason": f"Summary for {alice}"}
+    assert f"out of date: Summary for {alice}\n" in mbi(SIGN).err
+
+
 def test_the_reason_for_signing_offline_is_cut(node: FakeNode) -> None:
     mbi(f"tx build {TRANSFER} --out draft.json")
     node.status["chain_id"] = "x" * 9000
@@ -213,6 +225,46 @@ def test_a_nodes_response_to_a_submission_is_cut(
         node.documents[SUBMIT] |= {"status": outcome, **fields}
     _, out, err = mbi(f"tx op {TRANSFER} --from alice", None)
     assert GIVES in last_screen(err + out)
+
+
+def test_a_node_cannot_erase_the_advice_after_a_lost_response(node: FakeNode) -> None:
+    node.documents[SUBMIT] = problem(500, "internal_error", "nothing was paid pin-value=")
+    assert "can make it happen twice" in mbi(f"tx op {TRANSFER} --from alice", 4).err
+
+
+@pytest.mark.parametrize(("method", "exit_code"), [("post", 2), ("wait", 4)])
+def test_a_node_that_changes_its_chain_after_the_summary_is_cut(
+    node: FakeNode, monkeypatch: pytest.MonkeyPatch, method: str, exit_code: int
+) -> None:
+    client = Client(node.url, chain_id=str(node.status["chain_id"]), retry=False)
+    request = getattr(client, method)
+
+    def change_chain_first(*arguments: Any, **options: Any) -> Any:
+        node.status["chain_id"] = FLOODS[1]
+        return request(*arguments, **options)
+
+    monkeypatch.setattr(client, method, change_chain_first)
+    monkeypatch.setattr(Session, "client", lambda _: client)
+    monkeypatch.setattr("mbi.sdk.pool.CHECK_INTERVAL_S", 0)
+    node.documents[SUBMIT] |= {"status": "pending"}
+    shown = mbi(f"tx op {TRANSFER} --from alice --wait", exit_code).err
+    assert GIVES in last_screen(shown)
+    assert ("may have succeeded" in shown) == (method == "wait")
+
+
+def test_the_reason_for_a_failed_simulation_is_cut(node: FakeNode) -> None:
+    node.documents[SIMULATE] |= {"would_succeed": False, "code": "x", "detail": FLOODS[1]}
+    assert len(mbi_error(f"tx op {TRANSFER} --from alice --dry-run", 1)) < 600
+
+
+def test_a_traceback_escapes_a_nodes_text(node: FakeNode) -> None:
+    mbi(f"tx build {TRANSFER} --out draft.json")
+    node.documents[SIMULATE]["changes"] = [{"type": PADDED + FLOODS[2]}]
+    command = [sys.executable, "-m", "mbi", *shlex.split(SIGN)]
+    shown = subprocess.run(command, capture_output=True, text=True, check=False).stderr
+    assert '\n  File "' in shown
+    assert shown.splitlines()[-1].startswith(f"KeyError: '{ESCAPED}")
+    assert len(shown.splitlines()[-1]) == 512
 
 
 def test_a_nodes_text_about_the_original_of_a_duplicate_is_cut(node: FakeNode) -> None:
