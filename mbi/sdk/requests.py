@@ -24,7 +24,7 @@ NO_COMMAS_RULE: Final = (
     "an amount has no commas or thousands separators, and uses a point for decimals"
 )
 
-SEPARATOR: Final = re.compile(r",|[0-9][\s'_][0-9]|\.[0-9]{3}\.")
+THOUSANDS_SEPARATOR: Final = re.compile(r",|[0-9][\s'_][0-9]|\.[0-9]{3}\.")
 """Matches a comma or another thousands separator in an amount, including a second point."""
 
 _DECIMAL_NUMBER: Final = re.compile(r"([0-9]{1,19})(?:\.([0-9]+))?")
@@ -101,7 +101,8 @@ def minor_units(text: str, decimals: int) -> int:
     Raises:
         UsageError: The text is not a plain number, or has more decimals than the asset.
     """
-    if SEPARATOR.search(text):  # No correction is suggested, because 1,50 could mean 1.50 or 150.
+    if THOUSANDS_SEPARATOR.search(text):
+        # No correction is suggested, because 1,50 could mean 1.50 or 150.
         raise UsageError(f"amount {quote_input(text)} is invalid: {NO_COMMAS_RULE}")
     match = _DECIMAL_NUMBER.fullmatch(text)
     whole, fraction = match.groups(default="") if match else ("", "")

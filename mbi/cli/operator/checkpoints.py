@@ -54,7 +54,7 @@ class NodeCheckpoints(NamedTuple):
     """The checkpoints that a running node reports."""
 
     listed: Checkpoints
-    """Those of its latest epochs. It is empty if the node gave no valid list for this chain."""
+    """The checkpoints of its latest epochs, or none if it gave no valid list for this chain."""
     problem: str | None
     """The reason why the node is no source of the latest checkpoint, or None if it is one."""
 

@@ -56,7 +56,7 @@ from ledger.values import (
 from mbi.cli.common.base import MINOR_UNITS_ADVICE, Session, expand_tilde, require_asset_id
 from mbi.cli.common.units import asset_of, is_relative_time, is_structure, parse_time
 from mbi.errors import NotReady, UsageError
-from mbi.sdk.requests import NO_COMMAS_RULE, SEPARATOR, minor_units
+from mbi.sdk.requests import NO_COMMAS_RULE, THOUSANDS_SEPARATOR, minor_units
 
 OPTION_DEFAULTS: Final = {
     "salt": 0,
@@ -304,7 +304,7 @@ class _ValueParser(NamedTuple):
             try:
                 amount = minor_units(text, decimals)
             except UsageError as error:
-                if SEPARATOR.search(text):
+                if THOUSANDS_SEPARATOR.search(text):
                     raise  # Advice on minor units would distract from the cause.
                 raise UsageError(f"{error}; {MINOR_UNITS_ADVICE}") from error
             limits = f"{units_text(amount_min, decimals)} to {units_text(AMOUNT_MAX, decimals)}"

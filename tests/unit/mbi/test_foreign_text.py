@@ -14,10 +14,15 @@ from typing import Any, Final
 import pytest
 
 from ledger.instruments.accounts import address_of
-from ledger.values import format_address
+from ledger.instruments.settlements import AffirmSettlement
+from ledger.values import ZERO_DIGEST, format_address
 from mbi.cli.bench_output import ProgressDisplay
 from mbi.cli.common.base import Session
+from mbi.cli.common.confirm import Preview
 from mbi.cli.common.output import Output, escape_text, node_text, quote_name
+from mbi.cli.tx.files import UnsignedTransaction
+from mbi.cli.tx.sending import prepare, signed_by, submit_signed
+from mbi.errors import ApiProblem
 from mbi.sdk.client import Client
 from tests.support.genesis import make_key
 from tests.unit.mbi.commands import mbi, mbi_error, mbi_json
@@ -232,6 +237,27 @@ def test_a_node_cannot_erase_the_advice_after_a_lost_response(node: FakeNode) ->
     assert "can make it happen twice" in mbi(f"tx op {TRANSFER} --from alice", 4).err
 
 
+@pytest.mark.parametrize("status", ["pending", "unknown"])
+def test_a_node_cannot_erase_the_advice_after_a_wait(node: FakeNode, status: str) -> None:
+    node.status |= {"ready": False, "reason": "pin-value="}
+    history = {"first_height": 0, "first_time_ms": 0}
+    node.documents[f"{SUBMIT}/{ID}"] |= {"status": status, "detail": "pin-value=", **history}
+    advice = "it may still succeed" if status == "pending" else "only the old chain knows"
+    assert advice in mbi(f"tx wait {ID} --timeout 0.01", 4).err
+
+
+def test_an_error_in_the_check_of_a_claim_is_cut(node: FakeNode) -> None:
+    operation = AffirmSettlement(source=None, settlement=ZERO_DIGEST, secret=ZERO_DIGEST)
+    draft = UnsignedTransaction((operation,))
+    session = Session(is_json=False)
+    key = session.keys.open("alice")
+    claim = signed_by(session, prepare(session, draft, [key.public_key], None), [key])
+    node.documents[SIMULATE] = problem(400, "invalid", FLOODS[1])
+    with pytest.raises(ApiProblem) as caught:
+        submit_signed(session, claim, wait=False)
+    assert len(str(caught.value)) == 512
+
+
 @pytest.mark.parametrize(("method", "exit_code"), [("post", 2), ("wait", 4)])
 def test_a_node_that_changes_its_chain_after_the_summary_is_cut(
     node: FakeNode, monkeypatch: pytest.MonkeyPatch, method: str, exit_code: int
@@ -276,6 +302,28 @@ def test_a_nodes_text_about_the_original_of_a_duplicate_is_cut(node: FakeNode) -
         node.documents[f"/v1/accounts/{alice['address']}"] = response
         _, out, err = mbi(f"tx op {TRANSFER} --from alice", None)
         assert GIVES in last_screen(err + out)
+
+
+def test_an_error_in_looking_up_the_original_is_cut(node: FakeNode) -> None:
+    node.documents[SUBMIT] |= {"status": "duplicate", "original_id": "other"}
+    node.documents[f"{SUBMIT}/other"] = problem(400, "invalid", FLOODS[1])
+    alice = mbi_json("keys show alice")
+    account = {"account": {"keys": [{"public_key": alice["public_key"]}]}}
+    node.documents[f"/v1/accounts/{alice['address']}"] = account
+    assert GIVES in last_screen(mbi(f"tx op {TRANSFER} --from alice", 1).err)
+
+
+def test_an_error_in_waiting_for_the_window_is_cut(
+    node: FakeNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    show = Preview.show
+
+    def fail_after_the_summary(preview: Preview, output: Output) -> None:
+        show(preview, output)
+        node.documents["/v1/status"] = problem(400, "invalid", FLOODS[1])
+
+    monkeypatch.setattr(Preview, "show", fail_after_the_summary)
+    assert GIVES in last_screen(mbi(f"tx op {TRANSFER} --from alice --at 1h --wait", 1).err)
 
 
 def test_a_nodes_text_is_cut_after_the_escapes_that_stderr_needs() -> None:
