@@ -26,7 +26,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from ledger.block import Block, block_hash
+from ledger.block import Block, Header, block_hash
 from ledger.block_rules import EXPIRY_PERIOD_MS, UsedIds, replay_window_start_ms
 from ledger.crypto import SigningKey
 from ledger.errors import LedgerError
@@ -465,15 +465,25 @@ def read_validator_keys(home: Path, config: NodeConfig, genesis: Genesis) -> tup
     )
 
 
+class OldChain(NamedTuple):
+    """The chain that an exported genesis continues."""
+
+    chain_id: Digest
+    last_header: Header
+    """The header of the block after which the state was exported. It may be the genesis block."""
+    validators: tuple[Validator, ...]
+    """The validators in the exported state."""
+
+
 def export_genesis(
     home: Path, validators: tuple[Validator, ...], since_ms: int
-) -> tuple[Genesis, tuple[Validator, ...]]:
+) -> tuple[Genesis, OldChain]:
     """Build the genesis of a new network that starts from the ledger state of a stopped node.
 
     The arguments after ``home`` are those of ``ledger.genesis.successor_genesis``.
 
     Returns:
-        The new genesis, and the validators of the old network in the exported state.
+        The new genesis, and the chain that it continues.
 
     Raises:
         CheckpointMismatch: The chain contradicts a checkpoint in the database, or ends before one.
@@ -491,16 +501,20 @@ def export_genesis(
         all_keys = database.state.keys(b"")  # The empty prefix matches every key.
         entries = ((key, database.state.record(key)) for key in all_keys)
         records = ((key, record) for key, record in entries if record is not None)
-        head_ms = database.chain.head().header.time_ms
+        old_chain = OldChain(
+            chain_id=old_chain_id,
+            last_header=database.chain.head().header,
+            validators=database.state.validators.members,
+        )
         successor = successor_genesis(
             genesis,
             records,
-            head_ms,
+            old_chain.last_header.time_ms,
             validators,
             idempotency_entries=idempotency_entries(store),
             since_ms=since_ms,
         )
-        return successor, database.state.validators.members
+        return successor, old_chain
 
 
 def _verify_checkpoints(database: Database) -> None:

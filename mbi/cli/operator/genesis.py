@@ -162,15 +162,22 @@ def export(
     if drop_anchors_before is not None:
         since_ms = _parse_time("--drop-anchors-before", drop_anchors_before)
     try:
-        content, old_validators = export_genesis(home, validators, since_ms)
+        content, old_chain = export_genesis(home, validators, since_ms)
+        old_id, last = old_chain.chain_id.hex(), old_chain.last_header
         preview = preview_genesis(content)
+        # The records can fill many screens, so this section follows them.
+        preview.add(
+            "Old chain",
+            {"chain id": old_id, "last block": f"{last.height}, at {time_text(last.time_ms)}"},
+        )
         preview.warnings.append(UNAUDITED_WARNING)
         if drop_anchors_before is not None:
             preview.warnings += _dropped_anchor_warnings(since_ms)
         # This warning comes last, so that it is on the screen when the operator confirms.
-        if warning := changed_validators_warning(old_validators, validators):
+        if warning := changed_validators_warning(old_chain.validators, validators):
             preview.warnings.append(warning)
-        _confirm_and_write(session, content, preview, out, yes=yes)
+        origin = {"chain_id": old_id, "height": last.height, "time_ms": last.time_ms}
+        _confirm_and_write(session, content, preview, out, yes=yes, old_chain=origin)
     except TooLarge as error:
         raise UsageError(
             f"{error}; --drop-anchors-before DATE leaves out older idempotency keys and document "
@@ -242,7 +249,13 @@ def _records_of(members: list[Member]) -> dict[bytes, Record]:
 
 
 def _confirm_and_write(
-    session: Session, content: Genesis, preview: Preview, out: Path | None, *, yes: bool
+    session: Session,
+    content: Genesis,
+    preview: Preview,
+    out: Path | None,
+    *,
+    yes: bool,
+    old_chain: dict[str, Any] | None = None,
 ) -> None:
     if out is not None and out.exists():
         raise UsageError(f"{out} already exists, and a genesis file is never overwritten")
@@ -255,6 +268,8 @@ def _confirm_and_write(
         return
     create_file(out, file_content)
     summary = _summary(content, preview)
+    if old_chain is not None:
+        summary["old_chain"] = old_chain
     session.output.result(summary, f"wrote {out} with the chain id {summary['chain_id']}")
     session.output.note("compare the chain id with every other member over a separate channel")
 

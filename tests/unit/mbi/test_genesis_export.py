@@ -1,4 +1,4 @@
-"""``mbi genesis export`` on a state that may be too large, or with other validators."""
+"""``mbi genesis export`` on a large state, on a chain without blocks, and with other validators."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Final
 import pytest
 from msgspec.structs import replace
 
-from ledger.genesis import genesis_json, parse_genesis
+from ledger.genesis import chain_id, genesis_json, parse_genesis
 from ledger.instruments.anchors import Anchor, AnchorRecord
 from ledger.validators import Validator
 from ledger.values import DAY_MS, time_text
@@ -71,6 +71,33 @@ def test_the_preview_and_the_help_say_which_database_to_export() -> None:
     advice = "only a database that your own node has written, after auditing it"
     assert advice in mbi(f"{EXPORT} --out next.json").err
     assert advice in " ".join(mbi("genesis export --help").out.split())
+
+
+def test_the_export_names_the_chain_that_it_continues() -> None:
+    old_id = chain_id(make_economy()).hex()
+    result = mbi_json(f"{EXPORT} --out next.json")
+    assert result["old_chain"] == {"chain_id": old_id, "height": 2, "time_ms": MIDNIGHT_MS}
+    assert parse_genesis(Path("next.json").read_bytes()).time_ms == MIDNIGHT_MS
+
+    rows = " ".join(mbi(EXPORT).err.split()).partition("Old chain")[2]
+    assert rows.startswith(f" chain id {old_id} last block 2, at {time_text(MIDNIGHT_MS)} ")
+
+
+def test_each_export_of_a_chain_without_blocks_has_a_new_id() -> None:
+    results = [mbi_json(f"{EXPORT} --out 0.json")]
+    for number in range(2):
+        Path(f"home-{number}").mkdir()
+        mbi(f"node init --home home-{number} --genesis {number}.json")
+        export = f"genesis export home-{number} member.toml --yes --out {number + 1}.json"
+        result = mbi_json(export)
+        old_chain = {
+            "chain_id": results[-1]["chain_id"],
+            "height": 0,
+            "time_ms": MIDNIGHT_MS + number,
+        }
+        assert result["old_chain"] == old_chain
+        results.append(result)
+    assert len({result["chain_id"] for result in results}) == 3
 
 
 def test_a_dash_as_the_file_means_stdout() -> None:
