@@ -35,6 +35,12 @@ EPOCHS_COMPARED_MAX: Final = 100
 
 _CHECKPOINT: Final = re.compile(r"(0|[1-9][0-9]{0,18}):([0-9a-f]{64})", re.ASCII)
 
+# The node may be the one that is wrong, so this advice must not make an operator drop a checkpoint.
+_MISMATCH_ADVICE: Final = (
+    "Compare yours with the one that was published for this chain. If they are equal, keep it, and "
+    "ask another node with --node URL"
+)
+
 checkpoint_option = click.option(
     "--checkpoint",
     "checkpoints",
@@ -138,7 +144,8 @@ def collect_checkpoints(
         The given checkpoints with the latest one of the running node, and any warnings.
 
     Raises:
-        CheckpointMismatch: The running node lists another hash for the epoch of a given checkpoint.
+        CheckpointMismatch: The running node lists another hash for the epoch of a given checkpoint,
+            or it is a source of the latest checkpoint and has not reached that epoch.
         CheckpointRequired: There is no checkpoint, and the node may be a validator.
     """
     reported = ask_for_checkpoints(session, session.settings.node, genesis_id)
@@ -148,15 +155,21 @@ def collect_checkpoints(
             raise CheckpointMismatch(
                 f"the node reports the checkpoint {checkpoint_text(epoch, listed_hash)}, which "
                 f"contradicts --checkpoint {checkpoint_text(epoch, given_hash)}; nothing was "
-                "changed. Compare yours with the published one. If they are equal, keep it, and "
-                "ask another node with --node URL"
+                f"changed. {_MISMATCH_ADVICE}"
             )
+    reached_epoch = max(reported.listed, default=0)
+    given_epoch = max(given, default=Epoch(0))
     if reported.problem is None:
+        if given_epoch > reached_epoch:
+            raise CheckpointMismatch(
+                f"the node's chain ends in epoch {reached_epoch}, before --checkpoint "
+                f"{checkpoint_text(given_epoch, given[given_epoch])}; nothing was changed. "
+                f"{_MISMATCH_ADVICE}"
+            )
         return given | reported.latest, []
     problem = node_text(reported.problem)
     # Even a stale node can show that the genesis's checkpoint, or a given one, is outdated.
-    reached_epoch = max(reported.listed, default=0)
-    if reached_epoch > max(given, default=0):
+    if reached_epoch > given_epoch:
         problem += f"; it has already reached epoch {reached_epoch}"
     finding = f"cannot learn the latest checkpoint ({problem})"
     if given:

@@ -100,7 +100,7 @@ def rejoin(session: Session, /, **options: Any) -> None:
     that was running and connected during the last change of the network. If in doubt, or if the
     connection could be tampered with, add the last published checkpoint with --checkpoint. Without
     any checkpoint, the command refuses for a validator, even with --force. It exits with code 5 if
-    the node contradicts --checkpoint.
+    the node contradicts --checkpoint, or is up to date and has not reached that epoch.
 
     Use `mbi node restore` instead if the chain is long, or if no peer has all of it.
 

@@ -27,6 +27,7 @@ ITEM: Final = to_json(GENESIS.validators[0])
 FIRST: Final = first_checkpoint(GENESIS)
 SECOND: Final = f"1:{'11' * 32}"
 LATEST: Final = f"2:{'22' * 32}"
+FUTURE: Final = f"3:{'33' * 32}"
 
 
 @pytest.fixture
@@ -116,7 +117,6 @@ def stored_checkpoints(home: Path) -> list[str]:
         ([], [LATEST]),
         ([LATEST], [LATEST]),
         ([SECOND, FIRST], [FIRST, SECOND, LATEST]),
-        ([f"3:{'33' * 32}"], [LATEST, f"3:{'33' * 32}"]),
     ],
 )
 def test_rejoin_stores_the_latest_checkpoint_beside_the_given_ones(
@@ -132,8 +132,8 @@ def test_rejoin_stores_the_latest_checkpoint_beside_the_given_ones(
 
 
 @pytest.mark.usefixtures("source")
-def test_init_stores_only_the_given_checkpoint(home: Path) -> None:
-    other = f"2:{'ab' * 32}"
+@pytest.mark.parametrize("other", [f"2:{'ab' * 32}", FUTURE])
+def test_init_stores_only_the_given_checkpoint(home: Path, other: str) -> None:
     assert mbi_json(f"node init --home {home} --checkpoint {other}")["checkpoints"] == [other]
     assert stored_checkpoints(home) == [other]
 
@@ -144,6 +144,19 @@ def test_a_contradicted_checkpoint_creates_nothing(home: Path, command: str, epo
     before = sorted(home.rglob("*"))
     checkpoint = f"{epoch}:{'ab' * 32}"
     assert checkpoint in mbi_error(f"node {command} --home {home} --checkpoint {checkpoint}", 5)
+    assert sorted(home.rglob("*")) == before
+
+
+@pytest.mark.usefixtures("source")
+@pytest.mark.parametrize("options", ["", "--force", f"--checkpoint {SECOND}"])
+def test_rejoin_refuses_an_epoch_that_the_node_has_not_reached(home: Path, options: str) -> None:
+    genesis = (home / "genesis.json").rename(home.parent / "genesis.json")
+    before = sorted(home.rglob("*"))
+    command = f"node rejoin --home {home} --genesis {genesis} --checkpoint {FUTURE} {options}"
+    error = mbi_json(command, 5)["error"]
+    assert error["code"] == "checkpoint_mismatch"
+    for text in ("epoch 2", FUTURE, "keep it, and ask another node"):
+        assert text in error["detail"]
     assert sorted(home.rglob("*")) == before
 
 
@@ -174,8 +187,8 @@ def test_without_a_source_only_an_observer_needs_no_given_checkpoint(
     assert all(text in error["detail"] for text in ("--node URL", "--checkpoint EPOCH:", FIRST))
     assert not (home / "data").exists()
 
-    result = mbi_json(f"{command} --checkpoint {SECOND}")
-    assert stored_checkpoints(home) == [SECOND]
+    result = mbi_json(f"{command} --checkpoint {SECOND} --checkpoint {FUTURE}")
+    assert stored_checkpoints(home) == [SECOND, FUTURE]
     assert "only what --checkpoint gave" in result["warnings"][-1]
     assert mbi_json(command, 2)["error"]["code"] == "store_exists"
 
