@@ -261,7 +261,7 @@ def require_not_halted(home: Path) -> None:
             f"this node has halted: {reason}. Find the cause first (see "
             "docs/operating/alerts.md#mbinodehalted). Then replace the database as in "
             f"docs/operating/lost-data.md, or delete {marker} if the cause was not in this "
-            "node's data"
+            "node's data. Never delete it if a second process has used the key"
         )
 
 

@@ -219,8 +219,9 @@ def _report_missing_checkpoint(session: Session, epoch: int, trust_validator_cha
         return
     raise CheckpointRequired(
         f"{problem}, so former validators could have forged this snapshot. Ask an operator whom "
-        f"you trust for the last line of `{command_line('audit', 'checkpoints')}`, and pass it "
-        "with --checkpoint EPOCH:HASH. If you trust the source, use --trust-validator-changes"
+        "you trust for the first field of the last line of "
+        f"`{command_line('audit', 'checkpoints')}`, and pass it with --checkpoint EPOCH:HASH. If "
+        "you trust the source, use --trust-validator-changes"
     )
 
 

@@ -20,7 +20,7 @@ from ledger.validators import Validator, ValidatorSet
 from ledger.values import PublicKey
 from mbi.localnet.builder import build_network
 from mbi.localnet.network import plan_nodes
-from node.errors import HomeError
+from node.errors import HaltedError, HomeError
 from node.home.config import load_config
 from node.home.directory import (
     DATA,
@@ -33,6 +33,7 @@ from node.home.directory import (
     init_home,
     read_genesis,
     read_node_key,
+    require_not_halted,
 )
 from node.home.keyfiles import write_key
 from storage.errors import OpenError
@@ -65,6 +66,12 @@ def test_a_node_is_an_observer_unless_the_set_lists_both_of_its_keys(home: OpenH
     assert home.identity_in(ValidatorSet([other])) is None
     assert home.identity_in(ValidatorSet([replace(me, node_key=other.node_key)])) is None
     assert home.identity_in(ValidatorSet([replace(me, consensus_key=NEW.public_key)])) is None
+
+
+def test_the_refusal_after_a_halt_says_when_the_file_must_stay(home: OpenHome) -> None:
+    home.record_halt("a vote was signed with this node's key", Path("halt.json"))
+    with pytest.raises(HaltedError, match="Never delete it if a second process has used the key"):
+        require_not_halted(home.path)
 
 
 def test_a_consensus_key_added_after_start_up_is_found(home: OpenHome) -> None:

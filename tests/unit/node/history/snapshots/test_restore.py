@@ -353,7 +353,9 @@ def test_restore_needs_a_checkpoint_from_after_the_last_set_change(
 ) -> None:
     command = f"node restore --home {home} {file}"
     for too_old in ("", checkpoint(archive, 0), checkpoint(archive, 1)):
-        assert mbi_json(f"{command} {too_old}", 2)["error"]["code"] == "checkpoint_required"
+        error = mbi_json(f"{command} {too_old}", 2)["error"]
+        assert error["code"] == "checkpoint_required"
+        assert "the first field of the last line" in error["detail"]
     for wrong in (f"2:{ZERO_DIGEST.hex()}", f"3:{ZERO_DIGEST.hex()}"):
         error = mbi_json(f"{command} --trust-validator-changes --checkpoint {wrong}", 5)["error"]
         assert "light_checkpoint_mismatch" in error["detail"]
