@@ -79,6 +79,9 @@ def test_the_export_names_the_chain_that_it_continues() -> None:
     assert result["old_chain"] == {"chain_id": old_id, "height": 2, "time_ms": MIDNIGHT_MS}
     assert parse_genesis(Path("next.json").read_bytes()).time_ms == MIDNIGHT_MS
 
+    new = "genesis new --network N --start 2026-01-01 member.toml --yes --out first.json"
+    assert "old_chain" not in mbi_json(new)
+
     rows = " ".join(mbi(EXPORT).err.split()).partition("Old chain")[2]
     assert rows.startswith(f" chain id {old_id} last block 2, at {time_text(MIDNIGHT_MS)} ")
 

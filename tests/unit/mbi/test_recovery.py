@@ -233,6 +233,12 @@ def test_a_stale_node_still_shows_that_a_checkpoint_is_outdated(
     for message in (refusal, warning):
         assert "x...; it has already reached epoch 2" in message
 
+    shutil.rmtree(home / "data")
+    source.list_epochs(SECOND, FIRST)
+    assert "already reached epoch 1" in mbi_error(f"node rejoin --home {home}")
+    warning = mbi_json(f"node rejoin --home {home} --checkpoint {SECOND}")["warnings"][-1]
+    assert "already reached" not in warning
+
 
 def test_the_help_names_the_command_to_use_instead() -> None:
     init = " ".join(mbi("node init --help").out.split())
