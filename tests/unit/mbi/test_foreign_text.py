@@ -19,10 +19,10 @@ from ledger.values import ZERO_DIGEST, format_address
 from mbi.cli.bench_output import ProgressDisplay
 from mbi.cli.common.base import Session
 from mbi.cli.common.confirm import Preview
-from mbi.cli.common.output import Output, escape_text, node_text, quote_name
+from mbi.cli.common.output import INDENTATION_MAX, Output, escape_text, node_text, quote_name
 from mbi.cli.tx.files import UnsignedTransaction
 from mbi.cli.tx.sending import prepare, signed_by, submit_signed
-from mbi.errors import ApiProblem
+from mbi.errors import ApiProblem, command_line
 from mbi.sdk.client import Client
 from tests.support.genesis import make_key
 from tests.unit.mbi.commands import mbi, mbi_error, mbi_json
@@ -88,16 +88,49 @@ def test_the_benchmarks_own_alignment_is_kept(capsys: pytest.CaptureFixture[str]
     assert capsys.readouterr().err == "    8 in flight:     150 tx/s\n"
 
 
-def test_a_suggested_command_is_not_altered() -> None:
-    mbi(f"tx build {TRANSFER} --out 'my  draft.json'")
-    assert "tx sign 'my  draft.json' --from KEY" in mbi_error("tx decode 'my  draft.json'")
-    assert "localnet init --dir 'my  net'" in mbi_error("localnet status --dir 'my  net'")
-    mbi("localnet init --dir 'my  net' --validators 1 --observers 0")
-    home = "'my  net/nodes/gov-1'"
-    assert f"node peers --home {home} " in mbi_error(f"node init --home {home}")
-    Path("my  net/accounts/alice.pem").chmod(0o644)
-    key = "'my  net/accounts/alice.pem'"
-    assert f"chmod 600 {key}" in mbi_error("keys show alice --key-dir 'my  net/accounts'")
+def pasted_argument(message: str, before: str, after: str) -> str:
+    """Return the value that a shell reads from the part of a message between two texts."""
+    word = message.partition(before)[2].partition(after)[0]
+    return subprocess.check_output(["sh", "-c", f"printf %s {word}"], text=True)
+
+
+@pytest.mark.parametrize("name", ["my  net", "  it's   my '' net  "])
+def test_a_suggested_command_works_for_a_path_with_repeated_spaces(name: str) -> None:
+    draft = f"{name}.json"
+    mbi(f"tx build {TRANSFER} --out {shlex.quote(draft)}")
+    error = mbi_error(f"tx decode {shlex.quote(draft)}")
+    assert pasted_argument(error, "tx sign ", " --from KEY") == draft
+
+    error = mbi_error(f"localnet status --dir {shlex.quote(name)}")
+    assert pasted_argument(error, "localnet init --dir ", "\n") == name
+
+    mbi(f"localnet init --dir {shlex.quote(name)} --validators 1 --observers 0")
+    home = f"{name}/nodes/gov-1"
+    error = mbi_error(f"node init --home {shlex.quote(home)}")
+    assert pasted_argument(error, "node peers --home ", " MEMBER.toml") == home
+
+    key = f"{name}/accounts/alice.pem"
+    Path(key).chmod(0o644)
+    error = mbi_error(f"keys show {shlex.quote(key)}")
+    assert pasted_argument(error, "chmod 600 ", "\n") == key
+
+
+def test_a_suggested_command_is_escaped_like_all_other_text() -> None:
+    printed = escape_text(command_line("keys", "show", PADDED))
+    assert printed.endswith(r"keys show 'Acme '' \u2800powers'")
+
+
+def test_later_lines_of_an_error_keep_a_short_indentation(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    Output(is_json=False).error(f"failed:\n  File x\n    call()\n\n{' ' * 200}{PADDED}")
+    assert capsys.readouterr().err.splitlines() == [
+        "error: failed:",
+        "  |   File x",
+        "  |     call()",
+        "  | ",
+        f"  | {' ' * INDENTATION_MAX}{ESCAPED}",
+    ]
 
 
 def test_a_members_name_is_quoted_but_signed_as_it_is() -> None:
