@@ -145,7 +145,7 @@ def collect_checkpoints(
 
     Raises:
         CheckpointMismatch: The running node lists another hash for the epoch of a given checkpoint,
-            or it is a source of the latest checkpoint and has not reached that epoch.
+            or it is up to date and has not reached that epoch.
         CheckpointRequired: There is no checkpoint, and the node may be a validator.
     """
     reported = ask_for_checkpoints(session, session.settings.node, genesis_id)
