@@ -363,6 +363,7 @@ def _problem_error(
 
 
 def _connection_failure(node: NodeUrl, call: Call, result: NoResponse) -> _NodeFailure:
+    # No message suggests another attempt. Even a failed read can follow a payment's submission.
     error = result.error
     if isinstance(error, ssl.SSLCertVerificationError):
         message = (
@@ -382,15 +383,12 @@ def _connection_failure(node: NodeUrl, call: Call, result: NoResponse) -> _NodeF
             "with `mbi dev`"
         )
     elif isinstance(error, TimeoutError):
-        message = (
-            f"node {node} did not respond to {_describe(call)} in time; try again or increase the "
-            "timeout"
-        )
+        message = f"node {node} did not respond to {_describe(call)} within the timeout"
     else:
         # The text of the error is left out, because it can quote the headers of the request.
         message = (
             f"node {node} closed the connection before responding to {_describe(call)} "
-            f"({type(error).__name__}); check that it is running and try again"
+            f"({type(error).__name__}); check that it is running"
         )
     return _NodeFailure(Unreachable(message))
 

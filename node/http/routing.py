@@ -265,7 +265,7 @@ async def wait_for_height(node: Node, height: Height) -> None:
     except TimeoutError as error:
         raise HeightNotReached(
             f"this node is at height {node.progress.height}, and did not reach height {height} "
-            f"within {HEIGHT_WAIT_S:g} s; retry later, or use another node",
+            f"within {HEIGHT_WAIT_S:g} s; another node may be further ahead",
             retry_after_s=1,
         ) from error
 

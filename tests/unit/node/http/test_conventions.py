@@ -56,6 +56,7 @@ def test_height_that_is_not_reached_is_a_retryable_error(
     height = served.api.height()
     response = served.api.request("GET", "/v1/assets?min_height=999999")
     assert (response.status, response.document["code"]) == (503, "height_not_reached")
+    assert "retry" not in response.document["detail"], "a payer reads it after an unknown outcome"
     assert response.headers["Retry-After"] == "1"
     assert int(response.headers["MBI-Height"]) >= height
 

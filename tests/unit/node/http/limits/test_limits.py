@@ -82,6 +82,7 @@ def test_client_over_its_budget_receives_429(
         exhaust_budget(limited, ATTACKER)
         response = limited.request(ATTACKER, path)
         assert (response.status, response.document["code"]) == (429, "rate_limited")
+        assert "retry" not in response.document["detail"], "a payer may read it while waiting"
         assert limited.request(ATTACKER, path, Expect="miracles").status == 429
         assert limited.request(ATTACKER, "/healthz").status == 200
         assert limited.request(ATTACKER, "/readyz").status == 200
