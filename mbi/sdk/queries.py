@@ -225,16 +225,21 @@ def balance(pool: NodePool, address: str, asset: str) -> Steps[Decimal]:
 # --- Receipts -------------------------------------------------------------------------------------
 
 
-def transaction(pool: NodePool, transaction_id: str) -> Steps[Json]:
-    """Return a transaction's document.
-
-    If a node does not know the transaction but has pruned old blocks, the next node is asked.
-    """
+def validate_transaction_id(transaction_id: str) -> None:
+    """Raise :class:`UsageError` if a transaction id is malformed."""
     if not isinstance(transaction_id, str) or not re.fullmatch(r"[0-9a-f]{64}", transaction_id):
         raise UsageError(
             f"expected a transaction id of 64 lower-case hex digits, "
             f"got {quote_input(transaction_id)}"
         )
+
+
+def transaction(pool: NodePool, transaction_id: str) -> Steps[Json]:
+    """Return a transaction's document.
+
+    If a node does not know the transaction but has pruned old blocks, the next node is asked.
+    """
+    validate_transaction_id(transaction_id)
     path = f"/v1/transactions/{transaction_id}"
     document: Json = yield from pool.get(path)
     for _ in pool.nodes[1:]:
@@ -321,9 +326,14 @@ def wait(
             on_delay = None
         if time.monotonic() + pause_s > deadline:
             explanation = reason or pruning_hint(document)
-            cause = f" ({explanation})" if explanation else ""
-            message = f"transaction {transaction_id} is {document['status']} after {timeout_s:g} s"
-            raise OutcomeUnknown(message + cause, transaction_ids=[transaction_id])
+            suffix = f" ({explanation})" if explanation else ""
+            cause = TimeoutError(
+                f"its status is {document['status']} after {timeout_s:g} s{suffix}"
+            )
+            raise OutcomeUnknown(
+                f"the outcome of transaction {transaction_id} is unknown: {cause}",
+                transaction_ids=[transaction_id],
+            ) from cause
         yield Sleep(pause_s)
         pause_s = min(2 * pause_s, POLL_S_MAX)
 

@@ -11,6 +11,8 @@ offline, both kinds of file list the settlements' ``terms`` until the last signa
 
 from __future__ import annotations
 
+import os
+import stat
 from pathlib import Path
 from typing import Annotated, BinaryIO, Final
 
@@ -85,6 +87,16 @@ def load_signed_file(session: Session, file: BinaryIO) -> bytes:
         )
         raise UsageError(f"{file.name} is an unsigned draft; sign it first with: {sign_command}")
     return content
+
+
+def is_saved_file(file: BinaryIO) -> bool:
+    """Return whether an input is a file that the user can read again, unlike a pipe."""
+    try:
+        status = os.fstat(file.fileno())
+    except OSError:  # The input is kept in memory.
+        return False
+    # A shell may pass the text after `<<<` in a temporary file that it has already deleted.
+    return stat.S_ISREG(status.st_mode) and status.st_nlink > 0
 
 
 def signed_document(wire: bytes, terms: tuple[Terms, ...]) -> Json:

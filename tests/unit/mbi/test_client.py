@@ -27,7 +27,7 @@ from tests.unit.mbi.fake_node import (
 STATUS = "status"
 SEND = "tx send --from alice --to alice --asset issuer/MYR --amount 1"
 AUTHORISE = "tx op authorise_holder --from alice --holder alice --is-authorised yes"
-RETRY_IS_SAFE = "sending the same bytes again is safe"
+REPEAT_IS_UNSAFE = "repeating this command can make it happen twice"
 
 
 def html(status: int) -> bytes:
@@ -60,9 +60,9 @@ INVALID_PARAMETER = {"type": "/problems/invalid_parameter", "code": "invalid_par
         ("/v1/status", NO_RESPONSE, STATUS, ExitCode.UNREACHABLE, "closed the connection"),
         (SIMULATE, NO_RESPONSE, f"{SEND} --dry-run", ExitCode.UNREACHABLE, "closed the connection"),
         # A submission may have arrived although the response was lost.
-        (SUBMIT, NO_RESPONSE, SEND, ExitCode.UNKNOWN, RETRY_IS_SAFE),
-        (SUBMIT, TRUNCATED_RESPONSE, SEND, ExitCode.UNKNOWN, RETRY_IS_SAFE),
-        (SUBMIT, html(502), SEND, ExitCode.UNKNOWN, RETRY_IS_SAFE),
+        (SUBMIT, NO_RESPONSE, SEND, ExitCode.UNKNOWN, REPEAT_IS_UNSAFE),
+        (SUBMIT, TRUNCATED_RESPONSE, SEND, ExitCode.UNKNOWN, REPEAT_IS_UNSAFE),
+        (SUBMIT, html(502), SEND, ExitCode.UNKNOWN, REPEAT_IS_UNSAFE),
         (SUBMIT, html(413), SEND, ExitCode.UNREACHABLE, "too large for the proxy"),
         (SUBMIT, html(401), SEND, ExitCode.UNREACHABLE, "check the credentials"),
         (SUBMIT, html(407), SEND, ExitCode.UNREACHABLE, "not a node"),
@@ -100,7 +100,7 @@ def test_proxys_answer_to_a_submission_is_an_unknown_outcome(
     error = mbi(SEND, ExitCode.UNKNOWN).err
     assert f"HTTP {response.split()[1].decode()}" in error
     assert "proxy" in error
-    assert RETRY_IS_SAFE in error
+    assert REPEAT_IS_UNSAFE in error
 
 
 def test_client_knows_every_server_error_of_a_node() -> None:

@@ -327,8 +327,8 @@ def test_a_traceback_escapes_a_nodes_text(node: FakeNode) -> None:
 
 
 def test_a_nodes_text_about_the_original_of_a_duplicate_is_cut(node: FakeNode) -> None:
-    node.documents[SUBMIT] |= {"status": "duplicate", "original_id": "other"}
-    node.documents[f"{SUBMIT}/other"] = {"id": FLOODS[0]}
+    node.documents[SUBMIT] |= {"status": "duplicate", "original_id": ID}
+    node.documents[f"{SUBMIT}/{ID}"] = {"id": FLOODS[0]}
     alice = mbi_json("keys show alice")
     account = {"account": {"keys": [{"public_key": alice["public_key"]}]}}
     for response in (account, problem(400, "invalid", FLOODS[1])):
@@ -338,12 +338,12 @@ def test_a_nodes_text_about_the_original_of_a_duplicate_is_cut(node: FakeNode) -
 
 
 def test_an_error_in_looking_up_the_original_is_cut(node: FakeNode) -> None:
-    node.documents[SUBMIT] |= {"status": "duplicate", "original_id": "other"}
-    node.documents[f"{SUBMIT}/other"] = problem(400, "invalid", FLOODS[1])
+    node.documents[SUBMIT] |= {"status": "duplicate", "original_id": ID}
+    node.documents[f"{SUBMIT}/{ID}"] = problem(400, "invalid", FLOODS[1])
     alice = mbi_json("keys show alice")
     account = {"account": {"keys": [{"public_key": alice["public_key"]}]}}
     node.documents[f"/v1/accounts/{alice['address']}"] = account
-    assert GIVES in last_screen(mbi(f"tx op {TRANSFER} --from alice", 1).err)
+    assert GIVES in last_screen(mbi(f"tx op {TRANSFER} --from alice", 4).err)
 
 
 def test_an_error_in_waiting_for_the_window_is_cut(
