@@ -235,7 +235,10 @@ def _complete_all(pool: NodePool, submissions: Sequence[_Submission]) -> Steps[l
         if all(item.is_safe_to_repeat for item in submissions):
             advice = "it is safe to repeat this call"
         else:
-            advice = "repeating a request that has no idempotency key can make it take effect twice"
+            advice = (
+                "repeating a request that has no idempotency key can make it take effect twice, so "
+                "first find out its outcome with Client.wait"
+            )
         raise OutcomeUnknown(
             f"{summary}: {cause}; {advice}",
             transaction_ids=ids,

@@ -13,7 +13,7 @@ from typing import IO
 
 import pytest
 
-from mbi import Client, Unreachable, cli
+from mbi import Client, Key, OutcomeUnknown, Unreachable, cli
 from tests.unit.mbi.commands import mbi, mbi_error, mbi_json
 from tests.unit.mbi.fake_node import ID, NO_RESPONSE, SUBMIT, FakeNode, problem
 
@@ -71,6 +71,16 @@ def test_timeout_suggests_no_second_attempt() -> None:
         client = Client(f"http://127.0.0.1:{server.getsockname()[1]}", timeout=0.05, retry=False)
         with client, pytest.raises(Unreachable, match="did not respond") as caught:
             client.get(LOOKUP)
+    assert not INVITATION.search(str(caught.value))
+
+
+def test_sdk_says_how_to_find_the_outcome(node: FakeNode, keys: Path) -> None:
+    node.documents["/v1/parameters"] = {"validity_window_ms": 600_000}
+    node.documents[f"{SUBMIT}/batch"] = NO_RESPONSE
+    alice = Key.load(keys / "alice.pem")
+    with Client(node.url, retry=False) as client, pytest.raises(OutcomeUnknown) as caught:
+        client.account(alice).pay(alice.address, "1.00", "issuer/MYR")
+    assert str(caught.value).endswith("first find out its outcome with Client.wait")
     assert not INVITATION.search(str(caught.value))
 
 
@@ -207,10 +217,12 @@ def test_unwritten_move_of_the_clock_exits_with_4(node: FakeNode) -> None:
     assert "do not repeat" in run_without_stdout("localnet advance 30d", 4)
 
 
-def test_unwritten_note_of_a_delay_exits_with_4(node: FakeNode) -> None:
+@pytest.mark.parametrize("line", [f"tx wait {ID}", "tx submit signed.json"])
+def test_unwritten_progress_exits_with_4(node: FakeNode, line: str) -> None:
+    write_signed_file()
     node.documents[LOOKUP]["detail"] = "no quorum"
     with unwritable() as err, redirect_stderr(err):
-        assert cli.run(["tx", "wait", ID]) == 4
+        assert cli.run(shlex.split(line)) == 4
 
 
 @pytest.mark.parametrize("option", ["", "--json"])
