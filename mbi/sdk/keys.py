@@ -83,13 +83,15 @@ class Key(SigningKey):
 
         Raises:
             UsageError: The file exists or cannot be created, the passphrase is empty or contains a
-                line break, or the key is in hardware.
+                line break, the key is in hardware, or ``mbi dev`` would delete an encrypted file.
         """
         from node.home.keyfiles import write_key
 
         file = expand_home(path)
         reject_stale_key_directory(file.parent)
         passphrase = _encode_passphrase(passphrase)
+        if passphrase:
+            reject_temporary_key_file(file, "to keep the key, save it in another directory")
         if passphrase and (b"\n" in passphrase or b"\r" in passphrase):
             raise UsageError(
                 "the passphrase contains a line break, so the command line could not open the key; "
@@ -146,11 +148,24 @@ def reject_stale_key_directory(directory: Path, source: str = "the key file's pa
         source: Where the directory's name came from, such as ``MBI_KEYS``.
     """
     if _DEV_KEY_DIRECTORY.fullmatch(str(directory)) and not os.path.exists(directory):
+        alternative = ", or unset MBI_KEYS to use your own keys" if source == "MBI_KEYS" else ""
         raise UsageError(
             f"the key directory {directory} (from {source}) does not exist; `make dev` and "
             "`mbi dev` create new keys at each start and delete them when they stop, so copy the "
-            "new `export MBI_KEYS` line from the output of the running network"
+            f"new `export MBI_KEYS` line from the output of the running network{alternative}"
         )
+
+
+def reject_temporary_key_file(file: Path, advice: str) -> None:
+    """Raise :class:`UsageError` for a key file that ``mbi dev`` would delete when it stops.
+
+    Args:
+        file: The key file, which need not exist.
+        advice: What to do instead. It ends the error message.
+    """
+    directories = Path(os.path.realpath(file)).parents
+    if any(_DEV_KEY_DIRECTORY.fullmatch(str(directory)) for directory in directories):
+        raise UsageError(f"{file} would be deleted when `make dev` or `mbi dev` stops; {advice}")
 
 
 def expand_home(path: str | os.PathLike[str]) -> Path:
