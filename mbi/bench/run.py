@@ -169,10 +169,13 @@ class Benchmark:
         """Delay the first Ctrl-C until no funding is pending and the recording is consistent.
 
         The first Ctrl-C or SIGTERM only sets ``is_interrupted``, which the run checks at such
-        points. A second one interrupts the run at once.
+        points. A second one interrupts the run at once. The caller's handler gets Ctrl-C when the
+        block ends, so that it can tell it from SIGTERM.
         """
+        received: set[int] = set()
 
-        def on_signal(*_: object) -> None:
+        def on_signal(number: int, _frame: object) -> None:
+            received.add(number)
             self._raise_if_interrupted()
             self.is_interrupted = True
 
@@ -183,6 +186,8 @@ class Benchmark:
         finally:
             for number, handler in previous_handlers.items():
                 signal.signal(number, handler)
+            if signal.SIGINT in received:
+                signal.raise_signal(signal.SIGINT)
 
 
 def _describe(stage: Stage) -> str:

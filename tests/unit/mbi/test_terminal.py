@@ -11,7 +11,10 @@ from pathlib import Path
 
 import pytest
 
+from ledger.genesis import genesis_json
+from tests.support.genesis import make_network
 from tests.unit.mbi.commands import mbi
+from tests.unit.mbi.fake_node import NOT_READY, FakeNode
 from tests.unit.mbi.terminal import MBI, Terminal, assert_one_turn, needs_lock
 from tests.unit.waiting import DEADLINE_S
 
@@ -29,6 +32,21 @@ def test_ctrl_c_is_reported_and_stops_the_script() -> None:
         terminal.type("\x03\n")  # The line ends a read that began just after the signal.
         terminal.read_until("interrupted")
         assert terminal.shell.wait(DEADLINE_S) == -signal.SIGINT
+
+
+@pytest.mark.parametrize("line", ["bench run --url", "node restore --home home"])
+def test_ctrl_c_stops_the_script_of_a_command_that_cleans_up(node: FakeNode, line: str) -> None:
+    Path("home").mkdir()
+    Path("home/genesis.json").write_bytes(genesis_json(make_network()))
+    # Both commands keep asking a node that is not ready for them.
+    node.status |= {"state": "starting", "dev": True}
+    node.documents["/v1/snapshot"] = NOT_READY
+    with closing(Terminal(f"{MBI} {line} {node.url}; echo continued")) as terminal:
+        terminal.read_until("<request>")
+        terminal.type("\x03")
+        terminal.read_until("interrupted")
+        assert terminal.shell.wait(DEADLINE_S) == -signal.SIGINT
+    assert not list(Path().glob("bench-*"))
 
 
 def test_ctrl_d_and_an_ignored_ctrl_c_do_not_end_a_command_by_sigint() -> None:
