@@ -17,11 +17,13 @@ RULE_INPUTS = ("Makefile", "requirements.lock", "pyproject.toml", "setup.py")
 pytestmark = pytest.mark.skipif(shutil.which("make") is None, reason="needs make")
 
 
-def make(folder: Path, *arguments: str, **exported: str) -> subprocess.CompletedProcess[str]:
+def make(
+    folder: Path, *arguments: str, goal: str = ".venv/.node-done", **exported: str
+) -> subprocess.CompletedProcess[str]:
     """Prepare the environment as ``make dev`` does, but download nothing."""
     python = Path(sys.executable).resolve()  # The project's own path may have a space.
     return subprocess.run(
-        ["make", f"PYTHON={python}", "PIP=true", *arguments, ".venv/.node-done"],
+        ["make", f"PYTHON={python}", "PIP=true", *arguments, goal],
         cwd=folder,
         env={"PATH": os.environ["PATH"], **exported},
         capture_output=True,
@@ -70,6 +72,14 @@ def notes(tmp_path: Path) -> Path:
     return path
 
 
+def test_bench_leaves_standard_output_to_the_benchmark(project: Path) -> None:
+    shutil.copy(ROOT / "requirements-dev.lock", project)
+    assert "setup:" not in make(project).stdout
+    write_program(project / ".venv/bin/mbi", 'echo "$@"')
+    record_installation(project / ".venv", project)
+    assert make(project, "ARGS=--json", goal="bench").stdout == "bench run --json\n"
+
+
 @pytest.mark.parametrize("origin", ["complete", "interrupted"])
 def test_a_copy_gets_a_new_environment_and_the_original_keeps_its_own(
     project: Path, origin: str
@@ -80,16 +90,16 @@ def test_a_copy_gets_a_new_environment_and_the_original_keeps_its_own(
         make(project)
     (project / ".venv/contents").touch()
     copy = shutil.copytree(project, project.with_name("copy"), symlinks=True)
-    assert "creating .venv" in make(copy).stdout
+    assert "creating .venv" in make(copy).stderr
     assert not (copy / ".venv/contents").exists()
     record_installation(copy / ".venv", copy)
-    assert "setup:" not in make(copy).stdout
+    assert "setup:" not in make(copy).stderr
     assert (project / ".venv/contents").exists()
 
 
 def test_an_installation_that_was_interrupted_within_pip_starts_again(project: Path) -> None:
     assert make(project, "INSTALL_LOCKED=false").returncode == 2
-    assert "creating .venv" in make(project).stdout
+    assert "creating .venv" in make(project).stderr
 
 
 @pytest.mark.parametrize("is_own", [True, False])
@@ -100,12 +110,12 @@ def test_the_node_is_installed_again_if_it_is_gone(project: Path, is_own: bool) 
     make(project)
     record_installation(venv, project)
     (venv / "contents").touch()
-    assert "setup:" not in make(project).stdout
+    assert "setup:" not in make(project).stderr
     # After an upgrade, Python looks for its packages in another folder.
     (packages,) = venv.glob("lib/python*")
     packages.rename(packages.with_name("python3.0"))
     run = make(project)
-    assert (run.returncode, "installing the node" in run.stdout) == (0, True)
+    assert (run.returncode, "installing the node" in run.stderr) == (0, True)
     assert (venv / "contents").exists() is not is_own
 
 
@@ -115,7 +125,7 @@ def test_an_environment_stays_if_its_old_path_is_a_link_to_it(project: Path) -> 
     renamed = project.rename(project.with_name("renamed"))
     project.symlink_to(renamed)
     run = make(renamed)
-    assert (run.returncode, "setup:" in run.stdout) == (0, False)
+    assert (run.returncode, "setup:" in run.stderr) == (0, False)
 
 
 @pytest.mark.parametrize("fault", ["moved", "other code", "bin/python", "pyvenv.cfg"])
@@ -147,7 +157,7 @@ def test_pip_is_added_and_installs_into_the_environment(project: Path, notes: Pa
 
 
 def test_an_exported_name_is_ignored(project: Path, notes: Path) -> None:
-    assert "creating .venv " in make(project, VENV=str(notes.parent)).stdout
+    assert "creating .venv " in make(project, VENV=str(notes.parent)).stderr
     assert notes.exists()
 
 
@@ -176,7 +186,7 @@ def test_nothing_is_deleted_through_a_link(project: Path, notes: Path) -> None:
     make(project)
     (project / ".venv/work").symlink_to(notes.parent)
     (project / ".venv/bin/python").unlink()
-    assert "creating .venv" in make(project).stdout
+    assert "creating .venv" in make(project).stderr
     assert notes.exists()
 
 
@@ -208,7 +218,7 @@ def test_setup_prefers_an_optimized_interpreter(project: Path, tmp_path: Path) -
         script = f"case $1 in -c) exit {answer};; --version) echo 3;; *) exit 9; esac"
         write_program(tmp_path / name, script)
     run = make(project, "PYTHON=", PATH=f"{tmp_path}:/usr/bin:/bin")
-    assert f"with 3 ({tmp_path}/python3.11, an optimized build)" in run.stdout
+    assert f"with 3 ({tmp_path}/python3.11, an optimized build)" in run.stderr
 
 
 @pytest.mark.parametrize("entry", [".venv/bin", "{project}/.venv/bin/"])
@@ -220,4 +230,4 @@ def test_an_environment_is_not_created_from_its_own_python(project: Path, entry:
     choice = ("PYTHON=", "INTERPRETERS=python3", "IS_OPTIMIZED=pass")
     run = make(project, *choice, PATH=f"{entry.format(project=project)}:{project}:/usr/bin:/bin")
     assert run.returncode == 0, run.stderr
-    assert f"({project}/python3," in run.stdout
+    assert f"({project}/python3," in run.stderr

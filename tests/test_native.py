@@ -62,6 +62,6 @@ def test_make_continues_without_the_extension(cargo: str, message: str, tmp_path
     run = subprocess.run(
         command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=True
     )
-    assert message in run.stdout
+    assert message in run.stderr
     waits_for_rust = not (tmp_path / ".venv/.native-done").exists()
     assert waits_for_rust == (message == "Rust is not installed")
