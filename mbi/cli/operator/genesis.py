@@ -173,6 +173,11 @@ def export(
         preview.warnings.append(UNAUDITED_WARNING)
         if drop_anchors_before is not None:
             preview.warnings += _dropped_anchor_warnings(since_ms)
+        if last.height == 0:
+            preview.warnings.append(
+                f"{home} has no block, so any payment of the old chain is left out. Continue only "
+                "if the old chain never had a block, or all its blocks are lost"
+            )
         # This warning comes last, so that it is on the screen when the operator confirms.
         if warning := changed_validators_warning(old_chain.validators, validators):
             preview.warnings.append(warning)

@@ -103,6 +103,16 @@ def test_each_export_of_a_chain_without_blocks_has_a_new_id() -> None:
     assert len({result["chain_id"] for result in results}) == 3
 
 
+def test_a_copy_without_blocks_is_warned_of_before_the_changed_validators() -> None:
+    assert "has no block" not in mbi(EXPORT).err
+    Path("empty").mkdir()
+    mbi("node init --home empty --genesis old/genesis.json")
+    result = mbi_json("genesis export empty member.toml --yes --out next.json")
+    *_, no_block, last = result["preview"]["warnings"]
+    assert no_block.startswith("empty has no block, so any payment of the old chain is left out")
+    assert last.startswith("the validators differ")
+
+
 def test_a_dash_as_the_file_means_stdout() -> None:
     assert mbi(f"{EXPORT} --out -").out == mbi(EXPORT).out
     assert not Path("-").exists()
