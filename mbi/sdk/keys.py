@@ -163,9 +163,13 @@ def reject_temporary_key_file(file: Path, advice: str) -> None:
         file: The key file, which need not exist.
         advice: What to do instead. It ends the error message.
     """
-    directories = Path(os.path.realpath(file)).parents
-    if any(_DEV_KEY_DIRECTORY.fullmatch(str(directory)) for directory in directories):
-        raise UsageError(f"{file} would be deleted when `make dev` or `mbi dev` stops; {advice}")
+    for directory in Path(os.path.realpath(file)).parents:
+        # The whole directory of the network is deleted. It is recognized by its key directory.
+        accounts = directory / "accounts"
+        if _DEV_KEY_DIRECTORY.fullmatch(str(accounts)) and os.path.exists(accounts):
+            raise UsageError(
+                f"{file} would be deleted when `make dev` or `mbi dev` stops; {advice}"
+            )
 
 
 def expand_home(path: str | os.PathLike[str]) -> Path:
