@@ -23,7 +23,7 @@ TRANSFER = "transfer --to alice --asset issuer/MYR --amount 1"
 SEND = f"tx op {TRANSFER} --from alice"
 LOOKUP = f"{SUBMIT}/{ID}"
 INVITATION = re.compile("try again|increase the timeout|is safe")
-ONLY_IF_FAILED = "only if the following command shows that it failed or expired"
+ONLY_IF_FAILED = "only if the following command shows that the transaction failed or expired"
 FILE_IS_SAFE = "submitting the same signed file again is safe"
 KEY_IS_SAFE = "repeating it with the same idempotency key is safe"
 
