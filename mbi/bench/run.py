@@ -169,8 +169,8 @@ class Benchmark:
         """Delay the first Ctrl-C until no funding is pending and the recording is consistent.
 
         The first Ctrl-C or SIGTERM only sets ``is_interrupted``, which the run checks at such
-        points. A second one interrupts the run at once. The caller's handler gets Ctrl-C when the
-        block ends, so that it can tell it from SIGTERM.
+        points. A second one interrupts the run at once. After Ctrl-C, SIGINT is raised again when
+        the block ends, so that the command can still end by that signal and stop a shell's loop.
         """
         received: set[int] = set()
 
