@@ -34,7 +34,11 @@ class Signer(Protocol):
 
 
 class Key(SigningKey):
-    """An Ed25519 private key. It cannot be pickled, and ``repr`` omits the secret."""
+    """An Ed25519 private key. It cannot be pickled, and ``repr`` omits the secret.
+
+    Never pass ``key.sign`` bytes that somebody else chose, such as a login challenge, because they
+    can be a transaction.
+    """
 
     __slots__ = ("_seed",)
 
