@@ -353,7 +353,7 @@ const FORBIDDEN_CHARACTER = /(?![ \u200c\u200d])[\p{C}\p{Z}]/u;
  * This applies the types and limits of the schema (protocol section 2.6), and checks the spelling
  * of asset ids. The node checks the rules of the individual operations.
  * @param {*} value The value as the API shows it.
- * @param {object} type The description of its type from `GET /v1/schema`.
+ * @param {object} type Its type, in the notation of `GET /v1/schema`.
  * @param {string} [path] The name of the value in error messages.
  * @returns {*}
  * @throws {MbiError} If a field is unknown, missing or invalid.

@@ -75,12 +75,6 @@ export interface WireType {
   [detail: string]: unknown;
 }
 
-/** The response of `GET /v1/schema`. */
-export type Schema = Record<
-  "operations" | "events" | "records",
-  Record<string, { tag: number; fields: { name: string; type: WireType }[] }>
->;
-
 export type WireValue = null | boolean | number | bigint | string | Uint8Array | WireValue[];
 
 export class MbiError extends Error {
@@ -107,7 +101,6 @@ export class Client {
   readonly url: string;
   request<Response = unknown>(path: string, body?: unknown): Promise<Response>;
   download(path: string): Promise<Uint8Array>;
-  schema(): Promise<Schema>;
   sign(
     key: Key | Signer,
     sender: string,
@@ -135,7 +128,6 @@ export function accountAddress(
   number?: number,
 ): Promise<string>;
 export function sign(
-  schema: Schema,
   chainId: string,
   key: Key | Signer,
   transaction: Transaction,

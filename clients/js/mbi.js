@@ -5,9 +5,9 @@
  * verify.js checks blocks and proofs without trusting the node that served them. The types of all
  * arguments and results are in mbi.d.ts.
  *
- * The client downloads the binary layout of operations from `GET /v1/schema`, so it can encode
- * every operation that the node supports. It therefore trusts the node for that layout: sign only
- * with the schema of a node that you trust, reached over loopback or TLS.
+ * The client carries the binary layouts of operations in layouts.js, so a node cannot change the
+ * operations that it signs. A dishonest node can still lie about outcomes and choose the signed
+ * expiry, so use only your own node, reached over loopback or TLS.
  *
  * A call uses its arguments as they are when it is made, so a loop may refill the same objects. The
  * exception is an outside signer, which is not copied.
@@ -28,7 +28,6 @@ import {
   formatAddress,
   hex,
   isHex,
-  isPlainObject,
   pack,
   tagged,
   taggedHash,
@@ -36,6 +35,7 @@ import {
   unhex,
   validateKeys,
 } from "./codec.js";
+import { LAYOUTS } from "./layouts.js";
 
 export {
   MbiError,
@@ -157,9 +157,9 @@ const IDEMPOTENCY_KEY = /^[A-Za-z0-9][A-Za-z0-9._:/-]{0,63}$/;
 /** The operations of `giveUp`. Any other empty list is a mistake, which would use up its key. */
 const NO_OPERATIONS = Object.freeze([]);
 
-function operationsToWire(schema, operations) {
+function operationsToWire(operations) {
   if (operations === NO_OPERATIONS) return [];
-  const anyOperation = { kind: "union", members: schema.operations };
+  const anyOperation = { kind: "union", members: LAYOUTS };
   const wire = toWire(operations, list(anyOperation, OPERATIONS_MAX), "operations");
   for (const [index, operation] of operations.entries()) {
     rejectSeconds(operation.until_ms, `operations[${index}].until_ms`);
@@ -191,7 +191,6 @@ function rejectUndefinedLock(operation, sender, path) {
 
 /**
  * Sign a transaction with one key, without contacting a node (protocol section 2).
- * @param schema The response of `GET /v1/schema`.
  * @param chainId The network's chain id, in hex.
  * @param key The result of {@link newKey}, or an outside signer: an object with a `publicKey` in
  *   hex and a method `sign(message)`, which returns the 64 bytes of an Ed25519 signature.
@@ -200,11 +199,11 @@ function rejectUndefinedLock(operation, sender, path) {
  * @returns The transaction's `id`, and its encoding with the signature as `tx`, both in hex.
  * @throws {MbiError} With the code `invalid_field`, if a field is unknown, missing or invalid.
  */
-export async function sign(schema, chainId, key, transaction, ...surplus) {
-  rejectSurplus(surplus, "sign(schema, chainId, key, { idempotency_key, ... })");
+export async function sign(chainId, key, transaction, ...surplus) {
+  rejectSurplus(surplus, "sign(chainId, key, { idempotency_key, ... })");
   // Nothing may wait until the body is encoded, because the caller may then reuse its objects.
   const signer = toSigner(key);
-  const { body, message, publicKey } = encodeBody(schema, chainId, signer, transaction);
+  const { body, message, publicKey } = encodeBody(chainId, signer, transaction);
   const signature = new Uint8Array(await signer.sign(message));
   const isValid =
     signature.length === SIGNATURE_BYTES &&
@@ -219,7 +218,7 @@ export async function sign(schema, chainId, key, transaction, ...surplus) {
 }
 
 /** Validate a transaction, and return its fields without the signature and the message to sign. */
-function encodeBody(schema, chainId, signer, transaction) {
+function encodeBody(chainId, signer, transaction) {
   const names = ["sender", "nonce", "until_ms", "operations", "memo", "idempotency_key"];
   validateKeys(transaction, names, "transaction");
   const hasKey = "idempotency_key" in transaction;
@@ -230,7 +229,7 @@ function encodeBody(schema, chainId, signer, transaction) {
     toWire(sender, ADDRESS, "sender"),
     toWire(typeof nonce === "bigint" ? String(nonce) : nonce, NONCE, "nonce"),
     toWire(untilMs, TIME, "until_ms"),
-    operationsToWire(schema, operations),
+    operationsToWire(operations),
     toWire(memo, MEMO, "memo"),
     hasKey ? idempotencyKeyToWire(transaction.idempotency_key, "idempotency_key") : "",
     [publicKey],
@@ -358,15 +357,6 @@ function isNodesResult(path, result) {
   }
 }
 
-/** Tell a node's schema from a proxy's JSON. */
-function isSchema({ operations, events, records }) {
-  const isLayout = (layout) => Number.isInteger(layout?.tag) && Array.isArray(layout.fields);
-  return [operations, events, records].every((section) => {
-    const layouts = isPlainObject(section) ? Object.values(section) : [];
-    return layouts.length > 0 && layouts.every(isLayout);
-  });
-}
-
 /** Return whether the error of a submission may have come in place of a node's lost response. */
 function mayHideAcceptance(error) {
   if (error.wasRedirected) return true;
@@ -404,7 +394,6 @@ export class Client {
   #headers;
   #chainId;
   #timeoutMs;
-  #schema;
   #requestSlots = new Slots();
   /** A transaction is signed only in its turn, so that it does not age behind other payments. */
   #sendingSlots = new Slots();
@@ -523,22 +512,6 @@ export class Client {
     return new MbiError("unexpected_response", message, fields);
   }
 
-  /** Get the binary layout of operations, events and records. It is cached after the first call. */
-  async schema() {
-    // The promise is cached, so that concurrent calls share one request.
-    this.#schema ??= this.#downloadSchema().catch((error) => {
-      this.#schema = undefined;
-      throw error;
-    });
-    return this.#schema;
-  }
-
-  async #downloadSchema() {
-    const schema = await this.request("/v1/schema");
-    if (!isSchema(schema)) throw this.#unexpectedResponse("/v1/schema", { status: 200 });
-    return schema;
-  }
-
   /** Get the node's status, and throw `wrong_chain` if it serves another network than expected. */
   async #status() {
     const status = await this.request("/v1/status");
@@ -566,16 +539,15 @@ export class Client {
     rejectSurplus(surplus, "sign(key, sender, operations, { idempotencyKey, memo })");
     const signer = toSigner(key);
     const draft = await this.#draft(sender, copyData(operations), options);
-    return sign(draft.schema, draft.chainId, signer, draft.transaction);
+    return sign(draft.chainId, signer, draft.transaction);
   }
 
-  /** Return a transaction with a nonce and an expiry, and what is needed to encode it. */
+  /** Return a transaction with a nonce and an expiry, and the id of the node's chain. */
   async #draft(sender, operations, options) {
     validateKeys(options, ["memo", "validForMs", "idempotencyKey"], "options");
     const { memo = "", validForMs = 60_000, idempotencyKey } = options;
     const hasKey = "idempotencyKey" in options;
     toWire(validForMs, VALIDITY, "validForMs");
-    const schema = await this.schema();
     const status = await this.#status();
     const nowMs = status.dev ? status.now_ms : Date.now();
     const [nonce] = randomValues(new BigUint64Array(1));
@@ -583,7 +555,7 @@ export class Client {
     if (hasKey) {
       transaction.idempotency_key = idempotencyKeyToWire(idempotencyKey, "idempotencyKey");
     }
-    return { schema, chainId: status.chain_id, transaction };
+    return { chainId: status.chain_id, transaction };
   }
 
   /**
@@ -615,9 +587,10 @@ export class Client {
   /**
    * Sign and submit a transaction, retry after temporary errors, and wait until it is final.
    *
-   * One call takes effect at most once. With an `idempotencyKey`, all calls of one sender with that
-   * key together take effect at most once, from any program and at any time. A transaction that
-   * fails does not use up its key, and does not cancel an earlier attempt that is still pending.
+   * Without an `idempotencyKey`, one call takes effect at most once only if the node is honest.
+   * With one, all calls of one sender with that key together take effect at most once, from any
+   * program and at any time. A transaction that fails does not use up its key, and does not cancel
+   * an earlier attempt that is still pending.
    *
    * A claim that fails still publishes the secret of its hash lock. A secret is therefore sent only
    * if a simulation without it succeeds, and the settlement has at least ten minutes left.
@@ -678,8 +651,7 @@ export class Client {
   async #send(key, sender, operations, { secretIsPublic, ...signingOptions }) {
     const { idempotencyKey, memo = "" } = signingOptions;
     const deadlineMs = performance.now() + this.#timeoutMs;
-    const schema = await retryReads(deadlineMs, () => this.schema());
-    const wireOperations = operationsToWire(schema, operations);
+    const wireOperations = operationsToWire(operations);
     const encodedRequest = pack([wireOperations, toWire(memo, MEMO, "memo")]);
     const requestHash = hex(await taggedHash("MBI-REQUEST-v1", encodedRequest));
     const findOriginal = async () =>
@@ -688,7 +660,7 @@ export class Client {
       // Only the reads are repeated, because the error of an outside signer may be a refusal.
       const draft = () => this.#draft(sender, operations, signingOptions);
       const { chainId, transaction } = await retryReads(deadlineMs, draft);
-      const { id, tx } = await sign(schema, chainId, key, transaction);
+      const { id, tx } = await sign(chainId, key, transaction);
       return { id, tx, chainId };
     };
 
@@ -751,8 +723,8 @@ export class Client {
       new MbiError(code, `the secret was not sent, because the claim could fail: ${detail}`);
     const blanked = operations.map((op) => (isClaim(op) ? { ...op, secret: BLANK_SECRET } : op));
     // The simulation is not signed, so an outside signer is asked only for the real transaction.
-    const { schema, chainId, transaction } = await this.#draft(sender, blanked, signingOptions);
-    const { body } = encodeBody(schema, chainId, key, transaction);
+    const { chainId, transaction } = await this.#draft(sender, blanked, signingOptions);
+    const { body } = encodeBody(chainId, key, transaction);
     const tx = hex(pack([...body, [new Uint8Array(SIGNATURE_BYTES)]]));
     const simulation = await this.request("/v1/transactions/simulate", { tx });
     const status = await this.#status();

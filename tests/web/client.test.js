@@ -4,6 +4,7 @@ import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { test } from "node:test";
 import { verifyDocument } from "../../clients/js/attestations.js";
+import { LAYOUTS } from "../../clients/js/layouts.js";
 import {
   Client,
   accountAddress,
@@ -12,8 +13,8 @@ import {
   newKey,
   pack,
   parseAddress,
+  sign,
   taggedHash,
-  toWire,
   unhex,
   unpack,
 } from "../../clients/js/mbi.js";
@@ -116,16 +117,16 @@ test("newKey derives the address of the key's default account", async () => {
   assert.equal((await newKey(alice.private_key)).address, alice.address);
 });
 
-test("every operation encodes to the bytes in the test vectors", async () => {
-  const { operations } = await client.schema();
+test("sign encodes every operation to the bytes in the test vectors, offline", async (context) => {
+  context.mock.method(globalThis, "fetch", () => assert.fail("sign made a request"));
+  const key = await newKey();
+  const fields = { sender: key.address, nonce: 1n, until_ms: Date.now(), memo: "" };
   const known = vectors("encodings").operations;
-  assert.deepEqual(new Set(known.map(({ json }) => json.type)), new Set(Object.keys(operations)));
+  assert.deepEqual(new Set(known.map(({ json }) => json.type)), new Set(Object.keys(LAYOUTS)));
   for (const { json, encoded } of known) {
-    assert.equal(
-      hex(pack(toWire(json, { kind: "union", members: operations }))),
-      encoded,
-      json.type,
-    );
+    const { tx } = await sign("00".repeat(32), key, { ...fields, operations: [json] });
+    const [, , , , [operation]] = unpack(unhex(tx));
+    assert.equal(hex(pack(operation)), encoded, json.type);
   }
 });
 

@@ -81,7 +81,7 @@ test("the organisations page lists all organisations, and names their powers", a
   assert.equal(await page.locator("tr[id^=zz-]").count(), ids.length);
   assert.equal(await page.locator("tr", { hasText: /Company zz-\d+\s*voucher/ }).count(), 105);
 
-  const { operations } = await client.schema();
+  const { operations } = await client.request("/v1/schema");
   const classField = operations.grant_licence.fields.find(({ name }) => name === "licence_class");
   const powers = Object.keys(classField.type.names);
   const template = await client.request("/v1/organisations/gov-1");

@@ -6,6 +6,7 @@ import { readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { test } from "node:test";
 import { inspect, promisify } from "node:util";
+import { LAYOUTS } from "../../clients/js/layouts.js";
 import * as mbi from "../../clients/js/mbi.js";
 import { verifyProof } from "../../clients/js/verify.js";
 import { badGateway, startProxy } from "./proxy.js";
@@ -16,7 +17,6 @@ const vectors = (name) => readJson(new URL(`../../docs/vectors/${name}.json`, im
 const { accounts, nodes } = readJson(process.env.NETWORK);
 const [alice, bob] = accounts;
 const client = new Client(nodes[0].http);
-const schema = await client.schema();
 const key = await newKey(alice.private_key);
 const payment = (amount) => ({ type: "transfer", to: bob.address, asset: alice.asset, amount });
 const INVALID = { name: "MbiError", code: "invalid_field" };
@@ -51,7 +51,7 @@ function* mutations(value) {
 
 function encodeOrReject(operation) {
   try {
-    return hex(pack(toWire(operation, { kind: "union", members: schema.operations })));
+    return hex(pack(toWire(operation, { kind: "union", members: LAYOUTS })));
   } catch (error) {
     assert.equal(error.code, "invalid_field", error.stack);
     return null;
@@ -117,8 +117,8 @@ test("an idempotency key is refused wherever it would be ignored", async () => {
     () => client.submit(signed, stray),
     () => client.submit({ ...signed, ...stray }),
     () => client.request("/v1/transactions", { tx: signed.tx }, stray),
-    () => mbi.sign(schema, "00".repeat(32), key, fields, stray),
-    () => mbi.sign(schema, "00".repeat(32), key, { ...fields, ...stray }),
+    () => mbi.sign("00".repeat(32), key, fields, stray),
+    () => mbi.sign("00".repeat(32), key, { ...fields, ...stray }),
     async () => new Client(client.url, stray),
     async () => new Client(client.url, {}, stray),
   ];
@@ -136,7 +136,7 @@ test("an undefined lock is refused only in a proposal that would pay at once", a
   const calls = [
     (operations) => client.send(key, alice.address, operations),
     (operations) => client.sign(key, alice.address, operations),
-    (operations) => mbi.sign(schema, "00".repeat(32), key, { ...fields, operations }),
+    (operations) => mbi.sign("00".repeat(32), key, { ...fields, operations }),
   ];
   const refused = [
     slip,
@@ -272,7 +272,7 @@ test("a caller may reuse its key and transaction as soon as it has called the of
   const fields = { sender: key.address, nonce: 1n, until_ms: Date.now(), memo: "" };
   const transaction = { ...fields, operations: [payment("1")], idempotency_key: "A" };
   const reusedKey = { ...key };
-  const signOffline = () => mbi.sign(schema, "00".repeat(32), reusedKey, transaction);
+  const signOffline = () => mbi.sign("00".repeat(32), reusedKey, transaction);
   const expected = await signOffline();
   const signing = signOffline();
   transaction.operations[0].amount = "2";
@@ -588,7 +588,7 @@ test("a rate limit does not keep a call beyond its deadline", async (context) =>
 test("many calls at once have at most 32 requests in flight", async (context) => {
   const realFetch = fetch;
   let [inFlight, peak] = [0, 0];
-  const { mock } = context.mock.method(globalThis, "fetch", (...parameters) => {
+  context.mock.method(globalThis, "fetch", (...parameters) => {
     inFlight += 1;
     peak = Math.max(peak, inFlight);
     return realFetch(...parameters).finally(() => (inFlight -= 1));
@@ -599,7 +599,6 @@ test("many calls at once have at most 32 requests in flight", async (context) =>
   const payAndRead = () => Promise.all([many(() => pay(busy, "1")), many(read)]);
   assert.equal(await amountPaidDuring(payAndRead), 70n);
   assert.equal(peak, 32);
-  assert.equal(mock.calls.filter((call) => call.arguments[0].endsWith("/v1/schema")).length, 1);
 });
 
 test("a payment that waits for its turn is not signed yet", async () => {
@@ -642,28 +641,32 @@ test("the checks of a claim are repeated after an outage", async (context) => {
   assert.equal(receipt.replayed, false);
 });
 
-test("a failed download of the schema is not cached", async (context) => {
+test("a node's schema cannot change what is signed, and is never requested", async (context) => {
+  const schema = await client.request("/v1/schema");
+  const amountField = schema.operations.transfer.fields.find(({ name }) => name === "amount");
+  amountField.type = { kind: "choice", names: { 1: 100 } };
   const proxy = await startProxy(context, client.url);
-  const fresh = new Client(proxy.url);
-  proxy.intercept = badGateway;
-  await assert.rejects(fresh.schema(), { code: "unexpected_response" });
-  proxy.intercept = null;
-  assert.deepEqual(await fresh.schema(), schema);
+  const paths = [];
+  proxy.intercept = (request, response, pass) => {
+    paths.push(request.url);
+    return request.url === "/v1/schema" ? response.end(JSON.stringify(schema)) : pass();
+  };
+  const deceived = new Client(proxy.url);
+  const payInBothWays = async () => {
+    await pay(deceived, "1");
+    await deceived.submit(await deceived.sign(key, alice.address, [payment("1")]));
+  };
+  assert.equal(await amountPaidDuring(payInBothWays), 2n);
+  assert.ok(!paths.includes("/v1/schema"));
 });
 
-test("a proxy's JSON passes neither for the schema nor for the status", async (context) => {
+test("a proxy's JSON does not pass for the status", async (context) => {
   const proxy = await startProxy(context, client.url);
   const fresh = new Client(proxy.url);
-  const documents = [{ message: "maintenance" }, { chain_id: "" }, [], "ok", 0];
-  for (const part of ["paused", [], {}, { transfer: null }, { transfer: { tag: 7 } }]) {
-    documents.push({ ...schema, operations: part });
-  }
-  for (const path of ["/v1/schema", "/v1/status"]) {
-    for (const document of documents) {
-      proxy.intercept = (request, response, pass) =>
-        request.url === path ? response.end(JSON.stringify(document)) : pass();
-      await assert.rejects(pay(fresh, "1"), { code: "unexpected_response" });
-    }
+  for (const document of [{ message: "maintenance" }, { chain_id: "" }, [], "ok", 0]) {
+    proxy.intercept = (request, response, pass) =>
+      request.url === "/v1/status" ? response.end(JSON.stringify(document)) : pass();
+    await assert.rejects(pay(fresh, "1"), { code: "unexpected_response" });
   }
   proxy.intercept = null;
   assert.equal(await amountPaidDuring(() => pay(fresh, "1")), 1n);

@@ -1,6 +1,7 @@
 // A program that uses the client's declarations. Each marked line must be a compile error.
 import { verifyDocument } from "../../clients/js/attestations.js";
-import { Client, MbiError, newKey, type Receipt, type Transfer } from "../../clients/js/mbi.js";
+import { Client, MbiError, newKey, sign } from "../../clients/js/mbi.js";
+import type { Receipt, SignedTransaction, Transaction, Transfer } from "../../clients/js/mbi.js";
 import { verifyProof, type Trusted } from "../../clients/js/verify.js";
 
 export async function pay(url: string, secret: string, to: string): Promise<Receipt | string> {
@@ -14,8 +15,12 @@ export async function pay(url: string, secret: string, to: string): Promise<Rece
   }
 }
 
-export function payWithSigner(client: Client, sign: () => Promise<ArrayBuffer>): Promise<Receipt> {
-  return client.send({ publicKey: "", sign }, "", []);
+export function payWithSigner(client: Client, ask: () => Promise<ArrayBuffer>): Promise<Receipt> {
+  return client.send({ publicKey: "", sign: ask }, "", []);
+}
+
+export async function signOffline(chainId: string, draft: Transaction): Promise<SignedTransaction> {
+  return sign(chainId, await newKey(), draft);
 }
 
 export async function giveUp(client: Client, sender: string): Promise<Receipt> {

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from node.http.routing import serializer_for
-from tools.generate import ops_module, tables, typescript, vectors
+from tools.generate import layouts, ops_module, tables, typescript, vectors
 from tools.generate.api_examples import record_examples
 from tools.generate.openapi import openapi_document
 from tools.generate.wire_schema import WireSchema, wire_schema
@@ -34,6 +34,7 @@ GENERATORS: Final[dict[Path, Callable[[], bytes]]] = {
     vectors.PROTOCOL: lambda: tables.with_tables(vectors.PROTOCOL.read_text()).encode(),
     ops_module.PATH: lambda: ops_module.source().encode(),
     typescript.DECLARATIONS: lambda: typescript.declarations().encode(),
+    layouts.PATH: lambda: layouts.source().encode(),
     SCHEMA_PATH: lambda: _json_file(serializer_for(WireSchema)(wire_schema())),
     OPENAPI_PATH: lambda: _json_file(openapi_document()),
 }

@@ -25,7 +25,8 @@ async def openapi(node: Node) -> web.Response:
 async def schema(node: Node) -> web.Response:
     """Get the binary encoding of all operations, events and state records.
 
-    A client can use this schema to encode the operations of a transaction before signing it.
+    To encode and sign operations, copy their layouts into your program, because a node can falsify
+    them.
     """
     return _json_file("schema.json")
 
