@@ -6,8 +6,9 @@
  * arguments and results are in mbi.d.ts.
  *
  * The client carries the binary layouts of operations in layouts.js, so a node cannot change the
- * operations that it signs. A dishonest node can still lie about outcomes and choose the signed
- * expiry, so use only your own node, reached over loopback or TLS.
+ * operations that it signs. A dishonest node can still lie about outcomes, choose the signed
+ * expiry, and choose the chain if no `chainId` is given. Use only your own node, reached over
+ * loopback or TLS.
  *
  * A call uses its arguments as they are when it is made, so a loop may refill the same objects. The
  * exception is an outside signer, which is not copied.
@@ -588,7 +589,7 @@ export class Client {
    * Sign and submit a transaction, retry after temporary errors, and wait until it is final.
    *
    * Without an `idempotencyKey`, one call takes effect at most once only if the node is honest.
-   * With one, all calls of one sender with that key together take effect at most once, from any
+   * With a key, all calls of one sender with that key together take effect at most once, from any
    * program and at any time. A transaction that fails does not use up its key, and does not cancel
    * an earlier attempt that is still pending.
    *
