@@ -15,7 +15,14 @@ import pytest
 
 from mbi import Client, Key, OutcomeUnknown, Unreachable, cli
 from tests.unit.mbi.commands import mbi, mbi_error, mbi_json
-from tests.unit.mbi.fake_node import ID, NO_RESPONSE, SUBMIT, FakeNode, problem
+from tests.unit.mbi.fake_node import (
+    ID,
+    NO_RESPONSE,
+    NOT_READY,
+    SUBMIT,
+    FakeNode,
+    problem,
+)
 
 pytestmark = pytest.mark.usefixtures("keys", "node")
 
@@ -136,8 +143,11 @@ def test_standard_input_is_safe_to_submit_again_only_from_a_saved_file(
     assert (FILE_IS_SAFE if source == "file" else ONLY_IF_FAILED) in detail
 
 
-def test_lost_move_of_the_clock_says_how_to_read_the_clock(node: FakeNode) -> None:
-    node.documents["/dev/clock"] = NO_RESPONSE
+@pytest.mark.parametrize("response", [NO_RESPONSE, NOT_READY], ids=["lost", "no quorum"])
+def test_unconfirmed_move_of_the_clock_says_how_to_read_the_clock(
+    node: FakeNode, response: bytes
+) -> None:
+    node.documents["/dev/clock"] = response
     error = mbi_error(f"localnet advance 2040-01-01T00:00Z --node {node.url}", 4)
     assert re.search(f"to 2040-01-01.*do not repeat.*`now`.*mbi status --node {node.url}$", error)
     assert not INVITATION.search(error)
