@@ -176,6 +176,19 @@ def test_unknown_transaction_may_still_succeed(node: FakeNode, first_height: int
     assert "if the transaction had an idempotency key" in advice
 
 
+@pytest.mark.parametrize("first_height", [0, 5])
+def test_transaction_that_never_arrived_counts_as_expired_only_with_the_whole_history(
+    node: FakeNode, first_height: int
+) -> None:
+    node.documents[LOOKUP] |= {"status": "unknown", "first_height": first_height}
+    node.documents[LOOKUP]["first_time_ms"] = 1
+    advice = unknown_outcome(f"tx wait {ID} --timeout 0.01")
+    next_step = "never will.*counts as expired.*sign it again, with the same idempotency key"
+    assert bool(re.search(next_step, advice)) == (first_height == 0)
+    assert ("`mbi tx decode` prints" in advice) == (first_height == 0)
+    assert "ten minutes" not in advice
+
+
 @pytest.mark.parametrize(
     "line", [f"tx wait {ID}", f"tx status {ID}", f"{SEND} --idempotency-key a"]
 )
