@@ -32,6 +32,11 @@ def problem(status: int, code: str, detail: str = "rejected by the test") -> byt
     return http_response(status, "application/problem+json", json.dumps(body).encode())
 
 
+def too_many_requests(code: str) -> bytes:
+    """Return a node's 429 whose ``Retry-After`` is ten minutes."""
+    return problem(429, code).replace(b"\r\n", b"\r\nRetry-After: 600\r\n", 1)
+
+
 # The server closes the connection after sending either of these two.
 NO_RESPONSE = b""
 TRUNCATED_RESPONSE = http_response(200, "application/json", b'{"id": "ab"}')[:-5]

@@ -13,13 +13,13 @@ from unittest.mock import patch
 import pytest
 
 import mbi
-from tests.unit.mbi.fake_node import http_response, problem
+from tests.unit.mbi.fake_node import http_response, too_many_requests
 from tests.unit.waiting import DEADLINE_S, NEVER_S, until
 
 ADDRESS = mbi.Key(bytes(32)).address
 HEADERS = b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n"
 EVENT = b'id: 1\nevent: block\ndata: {"height": 1}\n\n'
-RETRY_LATER = problem(429, "rate_limited").replace(b"\r\n", b"\r\nRetry-After: 600\r\n", 1)
+RETRY_LATER = too_many_requests("rate_limited")
 
 AnyClient = mbi.Client | mbi.AsyncClient
 

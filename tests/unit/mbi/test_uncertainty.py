@@ -22,6 +22,7 @@ from tests.unit.mbi.fake_node import (
     SUBMIT,
     FakeNode,
     problem,
+    too_many_requests,
 )
 
 pytestmark = pytest.mark.usefixtures("keys", "node")
@@ -158,6 +159,31 @@ def test_lost_registration_is_safe_to_repeat(node: FakeNode) -> None:
     assert mbi_error("account new mary", 4).endswith("it is safe to repeat this command\n")
     node.documents["/dev/faucet"] = {"outcome": {"id": ID, "status": "pending"}}
     assert unknown_outcome("account new mary").endswith("it is safe to repeat this command")
+
+
+# --- Rate limits ----------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    "code", ["rate_limited", "too_many_connections", "sender_quota", "too_many_rejections"]
+)
+def test_rate_limited_repeat_is_not_taken_for_a_failed_payment(node: FakeNode, code: str) -> None:
+    signed = write_signed_file()
+    alice = mbi_json("keys show alice")["address"]
+    for path, line in [
+        (SUBMIT, f"tx submit {signed}"),
+        (f"/v1/idempotency-keys/{alice}", f"{SEND} --idempotency-key invoice-1"),
+        ("/v1/status", f"tx submit {signed}"),
+    ]:
+        node.documents[path] = too_many_requests(code)
+        error = mbi_json(line, 3)["error"]
+        assert (error["exit_code"], error["code"], error["reason"]) == (3, "api_problem", code)
+
+
+@pytest.mark.parametrize("line", [f"tx wait {ID}", f"tx status {ID}", f"{SEND} --wait"])
+def test_rate_limited_lookup_leaves_the_outcome_unknown(node: FakeNode, line: str) -> None:
+    node.documents[LOOKUP] = too_many_requests("rate_limited")
+    assert "rate_limited" in unknown_outcome(line)
 
 
 # --- Looking a transaction up ---------------------------------------------------------------------
