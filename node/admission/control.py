@@ -74,11 +74,13 @@ KNOWN_GOSSIP_PER_S: Final = 25_000
 decoding. Such gossip is normally rare, so the extra check would cost more than it saves."""
 
 QUEUE_FULL: Final = CapacityRejection(
-    "mempool_full", "too many transactions are waiting for validation; retry later"
+    "mempool_full",
+    "too many transactions are waiting for validation; send the same bytes again later",
 )
 SOURCE_PAUSED: Final = CapacityRejection(
     "too_many_rejections",
-    "this client recently submitted too many invalid or already known transactions; retry later",
+    "this client recently submitted too many invalid or already known transactions; "
+    "send the same bytes again later",
 )
 
 

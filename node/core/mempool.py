@@ -77,12 +77,13 @@ class CapacityRejection(NamedTuple):
 
 MEMPOOL_FULL: Final = CapacityRejection(
     "mempool_full",
-    "the node is over capacity, and the sender's organisation has used its share; retry later",
+    "the node is over capacity, and the sender's organisation has used its share; "
+    "send the same bytes again later",
 )
 SENDER_QUOTA: Final = CapacityRejection(
     "sender_quota",
     f"the pending transactions of this account have reached a weight of {SENDER_WEIGHT_MAX}; "
-    "retry when some of them are final",
+    "send the same bytes again later, when some of them are final",
 )
 
 

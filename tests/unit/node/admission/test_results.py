@@ -289,6 +289,19 @@ async def test_gossip_that_loses_a_race_for_its_id_is_charged_only_by_size(
     pipeline.penalize.assert_not_called()
 
 
+@pytest.mark.parametrize(
+    "rejection",
+    [control.QUEUE_FULL, control.SOURCE_PAUSED, mempool.MEMPOOL_FULL, mempool.SENDER_QUOTA],
+    ids=["queue", "client", "organisation", "sender"],
+)
+def test_a_temporary_rejection_suggests_only_the_same_bytes(
+    rejection: mempool.CapacityRejection,
+) -> None:
+    """The SDKs quote it in their error for an unknown outcome, where a new attempt pays twice."""
+    assert "send the same bytes again later" in rejection.detail
+    assert "retry" not in rejection.detail
+
+
 FULL_LIMITS = pytest.mark.parametrize(
     ("limits", "rejection"),
     [
