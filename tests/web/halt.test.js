@@ -63,3 +63,19 @@ test("a payment on a halted network is shown as pending", async () => {
   await assertAccessible(page);
   await page.close();
 });
+
+test("a link that was opened before the submission shows the payment without a new block", async () => {
+  const [alice, bob] = accounts;
+  const client = new Client(nodeUrl);
+  const payment = { type: "transfer", to: bob.address, asset: alice.asset, amount: "2" };
+  const { id, tx } = await client.sign(await newKey(alice.private_key), alice.address, [payment]);
+  const page = await openPage(`${nodeUrl}/tx/${id}`);
+  await waitForText(page, /no record of this transaction/);
+  // The page reloads once when it first learns the height, which must not be what finds the payment.
+  for (let polls = 0; polls < 3; polls += 1) await page.waitForResponse("**/v1/status");
+  await client.request("/v1/transactions", { tx });
+  await page.getByText("Pending", { exact: true }).waitFor();
+  // A pending transaction keeps being reloaded too.
+  for (let polls = 0; polls < 2; polls += 1) await page.waitForResponse(`**/v1/transactions/${id}`);
+  await page.close();
+});

@@ -1,5 +1,5 @@
 // The page of one transaction: its status, its progress, its effects and its proof.
-import { html } from "../vendor/preact-htm.js";
+import { html, useRef } from "../vendor/preact-htm.js";
 import { useResource } from "../api.js";
 import {
   Account,
@@ -55,8 +55,7 @@ const UNPROVEN_SENDER =
 
 export default function TransactionPage({ id }) {
   const { network, status: nodeStatus } = useLive();
-  const path = `/v1/transactions/${encodeURIComponent(id)}`;
-  const { data: transaction, error } = useResource(path, useRefreshKey());
+  const { data: transaction, error } = useTransaction(id);
   const isInBlock = Number.isInteger(transaction?.height);
   const block = useResource(isInBlock ? `/v1/blocks/${transaction.height}` : null).data;
   const problem = useResource(transaction?.code ? `/v1/problems/${transaction.code}` : null).data;
@@ -106,6 +105,20 @@ export default function TransactionPage({ id }) {
         <${Details} transaction=${transaction} block=${block} />
       </aside>
     </div>`;
+}
+
+/**
+ * Load a transaction, and reload it after each new block. While it is unknown or pending, its status
+ * can change without a block, so it is reloaded after each poll instead.
+ */
+function useTransaction(id) {
+  const { updatedMs } = useLive();
+  const blockKey = useRefreshKey();
+  const isUndecided = useRef(false);
+  const path = `/v1/transactions/${encodeURIComponent(id)}`;
+  const result = useResource(path, isUndecided.current ? updatedMs : blockKey);
+  isUndecided.current = ["unknown", "pending"].includes(result.data?.status);
+  return result;
 }
 
 function UnknownTransaction({ transaction }) {
