@@ -106,6 +106,28 @@ test("Back restores the loaded pages and the place, and says in view that they a
   await page.close();
 });
 
+test("a block's list is not called out of date after a new block and Back", async () => {
+  const key = await newKey(alice.private_key);
+  const payment = { type: "transfer", to: bob.address, asset: alice.asset, amount: "1" };
+  const sign = async () => (await client.sign(key, alice.address, [payment])).tx;
+  const batch = await Promise.all(Array.from({ length: 60 }, sign));
+  await client.request("/v1/transactions/batch", batch);
+  await Promise.all(batch.map((tx) => client.submit({ tx })));
+  const { items: blocks } = await client.request("/v1/blocks?limit=20");
+  const { height } = blocks.find((block) => block.transaction_count > 20);
+
+  const page = await openPage(`${nodeUrl}/block/${height}`);
+  await page.getByRole("button", { name: "Show more" }).click();
+  const link = page.locator(".transactions .row-link").nth(20);
+  await link.click();
+  await waitForText(page, /in its block/);
+  await pay(1);
+  await page.goBack();
+  await link.waitFor();
+  assert.equal(await page.getByText("does not include the latest blocks").count(), 0);
+  await page.close();
+});
+
 test("Back opens the routes of the API reference again", async () => {
   const page = await openPage(`${nodeUrl}/developers`);
   await page.locator(".route summary").first().click();

@@ -154,6 +154,7 @@ function Verification({ block }) {
 
 function BlockTransactions({ block }) {
   const list = usePagedList(`/v1/blocks/${block.height}/transactions?order=asc&limit=20`);
+  list.refresh = null; // A final block's transactions never change.
   const positionColumn = (transaction) => formatNumber(transaction.index + 1);
   return html`<${Section} title=${formatCount(block.transaction_count, "transaction")}>
     <${TransactionList} transactions=${list.items} lastColumn=${positionColumn} />
