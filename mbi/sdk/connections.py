@@ -111,9 +111,11 @@ class _IdleConnections(queue.LifoQueue[Any]):
     """
 
     def put(self, item: Any, block: bool = True, timeout: float | None = None) -> None:
-        if len(self.queue) >= self.maxsize:
-            raise queue.Full
-        self.queue.append(item)
+        # Raising queue.Full would make urllib3 log a warning about a surplus that is expected.
+        if len(self.queue) < self.maxsize:
+            self.queue.append(item)
+        elif item is not None:  # None stands for a connection that is not open.
+            item.close()
 
     def get(self, block: bool = True, timeout: float | None = None) -> Any:
         try:

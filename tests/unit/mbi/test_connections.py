@@ -8,13 +8,15 @@ import os
 import socket
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
 import pytest
 
 import mbi
+from mbi.sdk import connections
 from tests.unit.mbi.fake_node import NO_RESPONSE, TRUNCATED_RESPONSE, FakeNode, http_response
 
 Post = Callable[..., Any]
@@ -84,6 +86,17 @@ def test_proxy_settings_of_the_environment_are_ignored(
     assert post(node.url, "/readyz")["ready"]
 
 
+@contextmanager
+def serving_http(handler: type[BaseHTTPRequestHandler]) -> Iterator[str]:
+    """Yield the URL of a server that handles each connection in a thread of its own."""
+    with ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
+        threading.Thread(target=server.serve_forever, args=[0.005]).start()
+        try:
+            yield f"http://127.0.0.1:{server.server_port}"
+        finally:
+            server.shutdown()
+
+
 @pytest.fixture
 def port_echo() -> Iterator[str]:
     """Yield the URL of a server that keeps connections open and responds with the client's port."""
@@ -95,10 +108,8 @@ def port_echo() -> Iterator[str]:
             body = json.dumps(self.client_address[1]).encode()
             self.wfile.write(http_response(200, "application/json", body))
 
-    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        threading.Thread(target=server.serve_forever, args=[0.005]).start()
-        yield f"http://127.0.0.1:{server.server_port}"
-        server.shutdown()
+    with serving_http(Handler) as url:
+        yield url
 
 
 @pytest.mark.filterwarnings("ignore:.*multi-threaded.*:DeprecationWarning")
@@ -119,3 +130,32 @@ def test_connection_is_reused_until_it_is_closed_but_not_by_a_forked_process(
         assert client.get("/") == port
         client.close()
         assert client.get("/") != port
+
+
+def test_surplus_connections_are_closed_without_a_warning(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    thread_count = 4
+    monkeypatch.setattr(connections, "IDLE_CONNECTIONS_MAX", 1)
+    all_connected = threading.Barrier(thread_count)
+    closed = threading.Semaphore(0)
+
+    class Handler(BaseHTTPRequestHandler):
+        protocol_version = "HTTP/1.1"
+
+        def do_GET(self) -> None:
+            all_connected.wait()
+            self.wfile.write(http_response(200, "application/json", b"{}"))
+
+        def finish(self) -> None:
+            super().finish()
+            closed.release()
+
+    with (
+        serving_http(Handler) as url,
+        mbi.Client(url, retry=False) as client,
+        ThreadPoolExecutor(thread_count) as threads,
+    ):
+        assert list(threads.map(client.get, ["/"] * thread_count)) == [{}] * thread_count
+        assert closed.acquire(timeout=30)
+    assert caplog.messages == []
