@@ -5,10 +5,9 @@
  * verify.js checks blocks and proofs without trusting the node that served them. The types of all
  * arguments and results are in mbi.d.ts.
  *
- * The client carries the binary layouts of operations in layouts.js, so a node cannot change the
- * operations that it signs. A dishonest node can still lie about outcomes, choose the signed
- * expiry, and choose the chain if no `chainId` is given. Use only your own node, reached over
- * loopback or TLS.
+ * The client carries the binary layouts of operations in layouts.js, so a node cannot change which
+ * operations are signed. A dishonest node can still lie about outcomes, choose the signed expiry,
+ * and choose the chain if no `chainId` is given. Use only your own node, over loopback or TLS.
  *
  * A call uses its arguments as they are when it is made, so a loop may refill the same objects. The
  * exception is an outside signer, which is not copied.
@@ -589,9 +588,9 @@ export class Client {
    * Sign and submit a transaction, retry after temporary errors, and wait until it is final.
    *
    * Without an `idempotencyKey`, one call takes effect at most once only if the node is honest.
-   * With a key, all calls of one sender with that key together take effect at most once, from any
-   * program and at any time. A transaction that fails does not use up its key, and does not cancel
-   * an earlier attempt that is still pending.
+   * All calls of one sender with the same `idempotencyKey` together take effect at most once, from
+   * any program and at any time. A transaction that fails does not use up its key, and does not
+   * cancel an earlier attempt that is still pending.
    *
    * A claim that fails still publishes the secret of its hash lock. A secret is therefore sent only
    * if a simulation without it succeeds, and the settlement has at least ten minutes left.
