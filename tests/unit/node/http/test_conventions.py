@@ -219,6 +219,14 @@ def test_a_shared_link_to_the_explorer_may_have_a_query(served: Served) -> None:
     assert served.api.request("GET", "/block/1?utm_source=mail").content_type == "text/html"
 
 
+@pytest.mark.parametrize("path", ["/", "/block/1"])
+def test_the_explorer_turns_translation_off(served: Served, path: str) -> None:
+    page = served.api.request("GET", path).body.decode()
+    assert '<html lang="en" translate="no">' in page
+    assert '<meta name="google" content="notranslate">' in page
+    assert '<body translate="no">' in page
+
+
 def test_urls_in_responses_keep_the_prefix_of_a_proxy(served: Served) -> None:
     base = "https://example.org/ledger/"
     response = served.api.submit(served.alice.transfer("issuer/MYR", served.bob, 1).wire)
