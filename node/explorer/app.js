@@ -160,12 +160,18 @@ const historyNote = (status) => `History begins at block ${formatNumber(status.f
 
 function Footer() {
   const { status } = useLive();
-  const [activeScheme, setActiveScheme] = useState(localStorage.getItem("theme") ?? "light dark");
+  // theme.js has already applied the saved theme, if there is one.
+  const root = document.documentElement;
+  const [activeScheme, setActiveScheme] = useState(root.style.colorScheme || "light dark");
 
   function selectTheme(scheme) {
-    localStorage.setItem("theme", scheme);
-    document.documentElement.style.colorScheme = scheme;
+    root.style.colorScheme = scheme;
     setActiveScheme(scheme);
+    try {
+      localStorage.setItem("theme", scheme);
+    } catch {
+      // The browser blocks storage, so the theme lasts only until the document is reloaded.
+    }
   }
   const renderThemeButton = ({ scheme, label }) => html`
     <button

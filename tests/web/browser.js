@@ -1,6 +1,7 @@
 // Shared set-up for the browser tests: starts Chromium and opens pages whose errors are recorded.
 import assert from "node:assert/strict";
-import { readFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
 import axe from "axe-core";
 import { chromium } from "playwright-core";
 
@@ -14,7 +15,8 @@ export const pageErrors = [];
 
 const hostRules = "MAP 192.0.2.1 127.0.0.1, MAP *.example 127.0.0.1";
 const args = ["--no-sandbox", `--host-resolver-rules=${hostRules}`];
-const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args });
+const launchOptions = { executablePath: "/usr/bin/chromium", args };
+const browser = await chromium.launch(launchOptions);
 export const closeBrowser = () => browser.close();
 
 /** Open a URL in a new page. The page's errors are added to `pageErrors`. */
@@ -44,6 +46,18 @@ export async function openTab(url) {
   tab.setDefaultTimeout(120_000);
   await tab.goto(url);
   return tab;
+}
+
+/** Start a Chromium whose user has chosen "Don't allow sites to save data". The caller closes it. */
+export async function launchWithoutStorage() {
+  const profile = mkdtempSync(join(dirname(process.env.NETWORK), "profile-"));
+  const block = 2; // Chromium's value for a content setting that is not allowed.
+  const preferences = { profile: { default_content_setting_values: { cookies: block } } };
+  mkdirSync(join(profile, "Default"));
+  writeFileSync(join(profile, "Default", "Preferences"), JSON.stringify(preferences));
+  const context = await chromium.launchPersistentContext(profile, launchOptions);
+  context.setDefaultTimeout(120_000);
+  return context;
 }
 
 /** Wait until the page's main content matches a pattern, and return its whole text. */

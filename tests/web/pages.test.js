@@ -1,7 +1,7 @@
-// Visits every kind of page of the sample economy in WebKit, on a phone and on paper.
+// Visits every kind of page of the sample economy in WebKit, on a phone, without storage and on paper.
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
-import { assertPrintable, closeBrowser, openPage, pageErrors, waitForText } from "./browser.js";
+import { assertPrintable, closeBrowser, launchWithoutStorage, openPage, pageErrors, waitForText } from "./browser.js";
 import { startLocalnet } from "./localnet.js";
 import { startWebKit } from "./webkit.js";
 
@@ -98,6 +98,47 @@ test("every link and control receives its own taps on a phone, and no page is to
     await waitForText(page, pattern);
     assert.deepEqual(await page.evaluate(findCoveredControls), [], path);
     assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 390, path);
+  }
+  await page.close();
+});
+
+/** Assert which theme the page shows, and that the footer marks its button. */
+async function assertTheme(page, label, scheme) {
+  await page.getByRole("button", { name: label, pressed: true }).waitFor();
+  assert.equal(await page.evaluate(() => getComputedStyle(document.documentElement).colorScheme), scheme);
+}
+
+test("with blocked storage, every page loads and follows the chain, and a theme can be chosen", async (context) => {
+  const browser = await launchWithoutStorage();
+  context.after(() => browser.close());
+  const page = await browser.newPage();
+  const errors = [];
+  page.on("pageerror", (error) => errors.push(error.message));
+  for (const [path, pattern] of Object.entries(PAGES)) {
+    await page.goto(url + path);
+    assert.deepEqual(errors, [], path);
+    await waitForText(page, pattern);
+  }
+  await assert.rejects(page.evaluate(() => localStorage), /SecurityError/);
+
+  await assertTheme(page, "System", "light dark");
+  await page.getByRole("button", { name: "Dark" }).click();
+  await page.getByRole("link", { name: "Transactions", exact: true }).click();
+  await waitForText(page, /paid/);
+  await assertTheme(page, "Dark", "dark");
+
+  await send("alice", [{ ...transfer, amount: "4321" }]);
+  await waitForText(page, /paid 43\.21/);
+  assert.deepEqual(errors, []);
+});
+
+test("a chosen theme outlasts a reload", async () => {
+  const page = await openPage(url);
+  await assertTheme(page, "System", "light dark");
+  for (const [label, scheme] of [["Dark", "dark"], ["Light", "light"], ["System", "light dark"]]) {
+    await page.getByRole("button", { name: label }).click();
+    await page.reload();
+    await assertTheme(page, label, scheme);
   }
   await page.close();
 });
