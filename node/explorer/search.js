@@ -4,16 +4,20 @@ import { request } from "./api.js";
 
 const ARROW_STEPS = { ArrowDown: 1, ArrowUp: -1 };
 
+const MAY_BE_MORE = "There may be more. Type the whole id.";
+/** A statement shows these texts, so a search that finds nothing could be read as "not paid". */
+const NOT_SEARCHED = "Memos and idempotency keys are not searched.";
+
 /** Return the `items` that match a query, and a `note` if they are not the whole answer. */
 async function fetchResults(query) {
   if (!query) return null;
   try {
     const response = await request(`/v1/search?q=${encodeURIComponent(query)}`);
     const { items, has_more: hasMore, first_height: firstHeight } = response;
-    if (hasMore) return { items, note: "There may be more. Type the whole id." };
-    if (items.length > 0) return { items };
+    if (items.length > 0) return hasMore ? { items, note: MAY_BE_MORE } : { items };
     const scope = firstHeight ? `since block ${firstHeight}` : "on this chain";
-    return { items, note: `No results ${scope}` };
+    const outcome = hasMore ? MAY_BE_MORE : `No results ${scope}.`;
+    return { items, note: `${outcome} ${NOT_SEARCHED}` };
   } catch (error) {
     return { items: [], note: `The search failed. ${error.message}` };
   }

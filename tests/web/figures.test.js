@@ -14,6 +14,7 @@ import {
   pageErrors,
   waitForText,
 } from "./browser.js";
+import { startLocalnet } from "./localnet.js";
 
 after(closeBrowser);
 
@@ -288,5 +289,23 @@ test("a search says when it shows only some results, or has failed", async () =>
   await page.route("**/v1/search?*", (route) => route.fulfill({ status: 502, body: "<html>" }));
   await page.getByRole("combobox").fill("alice");
   await page.getByText("The search failed").waitFor();
+  await page.close();
+});
+
+test("a search that cannot scan all titles also says that it leaves out memos and keys", async (context) => {
+  // So many titles would change the results of later tests, so they get a chain of their own.
+  const network = startLocalnet((stop) => context.after(stop));
+  const { address } = await network.keyOf("issuer");
+  const register = { asset: "issuer/ACRES", name: "Acres", asset_class: "land", decimals: 0 };
+  await network.send("issuer", [{ type: "create_asset", issuer: address, ...register }]);
+  const owners = [{ owner: address, shares: "1" }];
+  const title = { type: "register_title", register: register.asset, document: "d".repeat(64), owners };
+  for (let batch = 0; batch < 20; batch += 1) {
+    const titles = Array.from({ length: 50 }, (_, number) => ({ ...title, reference: `${batch}-${number}` }));
+    await network.send("issuer", titles);
+  }
+  const page = await openPage(network.url);
+  await page.getByRole("combobox").fill("invoice-17");
+  assert.match(await page.getByText("There may be more").innerText(), /idempotency keys are not searched/);
   await page.close();
 });

@@ -183,7 +183,8 @@ test("a list says where its own history begins, whichever node sends the status"
       assert.match(await waitForText(page, /history begins|chain began on/), note, path);
     }
     await page.locator(".search input").fill("nobody");
-    assert.equal(await page.getByText("No results").innerText(), `No results ${scope}`);
+    const searchNote = await page.getByText("No results").innerText();
+    assert.equal(searchNote, `No results ${scope}. Memos and idempotency keys are not searched.`);
   }
 });
 
