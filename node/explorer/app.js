@@ -170,7 +170,7 @@ function Footer() {
     try {
       localStorage.setItem("theme", scheme);
     } catch {
-      // The browser blocks storage, so the theme lasts only until the document is reloaded.
+      // Storage is blocked or full, so the theme lasts only until the document is reloaded.
     }
   }
   const renderThemeButton = ({ scheme, label }) => html`

@@ -5,7 +5,7 @@ import { request } from "./api.js";
 const ARROW_STEPS = { ArrowDown: 1, ArrowUp: -1 };
 
 const MAY_BE_MORE = "There may be more. Type the whole id.";
-/** A statement shows these texts, so a search that finds nothing could be read as "not paid". */
+/** A statement shows memos and idempotency keys, so an empty result could be read as "not paid". */
 const NOT_SEARCHED = "Memos and idempotency keys are not searched.";
 
 /** Return the `items` that match a query, and a `note` if they are not the whole answer. */
