@@ -140,10 +140,10 @@ def test_gateways_json_is_not_taken_for_a_nodes_result(
 @pytest.mark.parametrize(
     ("document", "is_ready", "advice"),
     [
-        ({"status": "unknown"}, True, "for this chain and expired before that block, it has had"),
+        ({"status": "unknown"}, True, "it has had no effect on this chain and never will"),
         ({"status": "unknown"}, True, "only the old chain knows an earlier transaction"),
         ({"status": "unknown"}, True, "this chain began at 2001-09-09"),
-        ({"status": "unknown"}, False, "If it has not expired, ask another node"),
+        ({"status": "unknown"}, False, "not expired before that block, ask another node"),
         ({"status": "unknown", "first_height": 5}, True, "cannot rule out that it succeeded"),
         ({"status": "pending"}, False, "ask another node"),
     ],

@@ -215,6 +215,31 @@ def test_transaction_that_never_arrived_counts_as_expired_only_with_the_whole_hi
     assert "ten minutes" not in advice
 
 
+def test_permission_to_sign_again_comes_last_and_has_all_its_conditions(node: FakeNode) -> None:
+    node.documents[LOOKUP] |= {"status": "unknown", "first_height": 0, "first_time_ms": 10**12}
+    url_with_password = node.url.replace("://", "://app:hunter2@")
+    advice = unknown_outcome(f"tx wait {ID} --timeout 0.01 --node {url_with_password}")
+    parts = [
+        "the time of this node's latest block",
+        "If it has not expired before that block, ask again after its expiry",
+        "only the old chain knows",
+        "If the transaction expired before that block",
+        "its id is exact",
+        f"it was signed for the network of the node at {node.url},",
+        "no effect on this chain",
+        "you may then sign it again",
+    ]
+    assert re.search(".*".join(map(re.escape, parts)), advice)
+
+
+@pytest.mark.parametrize("line", [f"tx wait {ID} --timeout 0.01", f"tx status {ID}"])
+def test_warning_about_an_export_names_the_latest_expiry(node: FakeNode, line: str) -> None:
+    node.documents[LOOKUP] |= {"status": "unknown", "first_height": 0, "first_time_ms": 10**12}
+    message = mbi(line, 4).err
+    assert "this chain began at 2001-09-09T01:46:40.000Z" in message
+    assert "can be as late as 2001-09-09T01:56:40.000Z" in message
+
+
 @pytest.mark.parametrize(
     "line", [f"tx wait {ID}", f"tx status {ID}", f"{SEND} --idempotency-key a"]
 )
