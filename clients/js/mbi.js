@@ -303,6 +303,13 @@ function conflictError(idempotencyKey, originalId) {
   return new MbiError("idempotency_conflict", message, { originalId });
 }
 
+function unconfirmedExpiryError({ id, chainId }) {
+  const message =
+    `transaction ${id} may have taken effect: the node called it expired, but did not confirm ` +
+    `that it serves the chain ${chainId}, for which it was signed; look it up on that chain`;
+  return new MbiError("outcome_unknown", message, { transactionId: id });
+}
+
 /** Split a URL into a base URL and an Authorization header. An error never quotes the URL. */
 function parseUrl(text) {
   try {
@@ -586,6 +593,7 @@ export class Client {
 
   /**
    * Sign and submit a transaction, retry after temporary errors, and wait until it is final.
+   * One call signs for only one chain.
    *
    * Without an `idempotencyKey`, one call takes effect at most once only if the node is honest.
    * All calls of one sender with the same `idempotencyKey` together take effect at most once, from
@@ -656,15 +664,15 @@ export class Client {
     const requestHash = hex(await taggedHash("MBI-REQUEST-v1", encodedRequest));
     const findOriginal = async () =>
       idempotencyKey ? this.#findOriginal(sender, idempotencyKey, requestHash) : null;
-    const signAfresh = async () => {
-      // Only the reads are repeated, because the error of an outside signer may be a refusal.
-      const draft = () => this.#draft(sender, operations, signingOptions);
-      const { chainId, transaction } = await retryReads(deadlineMs, draft);
+    // Only the reads are repeated, because the error of an outside signer may be a refusal.
+    const newDraft = () =>
+      retryReads(deadlineMs, () => this.#draft(sender, operations, signingOptions));
+    const signDraft = async ({ chainId, transaction }) => {
       const { id, tx } = await sign(chainId, key, transaction);
       return { id, tx, chainId };
     };
 
-    let signed = await signAfresh();
+    let signed = await signDraft(await newDraft());
     if (secretIsPublic !== true && operations.some(isClaim)) {
       // The simulation blanks the secret, so it would take a true repeat for a conflict.
       const earlier = await retryReads(deadlineMs, findOriginal);
@@ -700,7 +708,13 @@ export class Client {
         throw new MbiError(code, message, { transactionId: signed.id });
       }
       await sleep(RETRY_PAUSE_MS);
-      signed = await signAfresh();
+      // The node can name another chain now, even though it has just confirmed the first one.
+      const replacement = await newDraft().catch((error) => {
+        if (error.code === "wrong_chain") return null;
+        throw error;
+      });
+      if (replacement?.chainId !== signed.chainId) throw unconfirmedExpiryError(signed);
+      signed = await signDraft(replacement);
     }
   }
 
@@ -708,13 +722,9 @@ export class Client {
    * Throw `outcome_unknown` unless the node still serves the chain of an expired transaction. A
    * chain that continues an export also says `expired` of a payment that the old chain made.
    */
-  async #confirmExpiry({ id, chainId }, deadlineMs) {
+  async #confirmExpiry(signed, deadlineMs) {
     const status = await retryReads(deadlineMs, () => this.#status()).catch(() => null);
-    if (status?.chain_id === chainId) return;
-    const message =
-      `transaction ${id} may have taken effect: the node called it expired, but did not confirm ` +
-      `that it serves the chain ${chainId}, for which it was signed; look it up on that chain`;
-    throw new MbiError("outcome_unknown", message, { transactionId: id });
+    if (status?.chain_id !== signed.chainId) throw unconfirmedExpiryError(signed);
   }
 
   /** Throw if a transaction could publish the secret of a hash lock and then fail. */

@@ -462,6 +462,41 @@ test("an expiry is believed only if the status then names the transaction's chai
   }
 });
 
+test("one call signs for one chain, and a new call follows the node", async (context) => {
+  const status = await client.request("/v1/status");
+  const otherChainId = "00".repeat(32);
+  const proxy = await startProxy(context, client.url);
+  const otherChain = (request, response, pass) =>
+    request.method === "POST" ? pass() : response.end(JSON.stringify({ ...status, chain_id: otherChainId }));
+  function confirmChainOnce(request, response, pass) {
+    proxy.intercept = otherChain;
+    return pass();
+  }
+  function payAndCallExpired(request, response, pass) {
+    if (request.method !== "POST") return pass();
+    proxy.intercept = confirmChainOnce;
+    return pass(() => respondWithProblem(response, 422, "expired"));
+  }
+
+  const following = new Client(proxy.url);
+  const pinned = new Client(proxy.url, { chainId: status.chain_id });
+  const send = (through, options) => through.send(signer, signer.address, [payment("1")], options);
+  for (const [through, options] of [[following], [following, { idempotencyKey: randomUUID() }], [pinned]]) {
+    proxy.intercept = payAndCallExpired;
+    signer.signatures = 0;
+    const error = await send(through, options).then(assert.fail, (caught) => caught);
+    assert.equal(signer.signatures, 1);
+    assert.equal(error.code, "outcome_unknown");
+    assert.match(error.message, new RegExp(`may have taken effect.*${status.chain_id}`));
+    const outcome = await client.request(`/v1/transactions/${error.transactionId}`);
+    assert.equal(outcome.status, "finalized");
+  }
+
+  // The real node rejects a signature for the other chain.
+  await assert.rejects(send(following), { code: "invalid_signature" });
+  await assert.rejects(send(pinned), { code: "wrong_chain" });
+});
+
 test("an expired transaction is replaced after an outage of the status", async (context) => {
   const proxy = await startProxy(context, client.url);
   proxy.intercept = (request, response, pass) => {
