@@ -81,6 +81,8 @@ function rejectSurplus(surplus, usage) {
 
 const SECRET_DIGITS = 64;
 const SIGNATURE_BYTES = 64;
+/** Node.js prints the result of an object's method with this name in place of the object. */
+const NODE_INSPECT = Symbol.for("nodejs.util.inspect.custom");
 
 /**
  * Derive the address that an account receives when it is registered with the given keys.
@@ -120,13 +122,18 @@ function randomValues(array) {
 /**
  * Generate a key pair, or restore one from its private key in hex. An argument that is undefined is
  * an error, so that a missing environment variable does not silently produce a new key.
+ *
+ * In Node.js, `console.log` prints the key with `secret: '***'`. JSON and copies of the key still
+ * show the secret.
  */
 export async function newKey(...secrets) {
   const secret = secrets.length > 0 ? secrets[0] : hex(randomValues(new Uint8Array(32)));
   const publicKey = await derivePublicKey(secret);
   // The account has one key of weight 1, and its transfer and admin thresholds are both 1.
   const address = await accountAddress([{ public_key: publicKey, weight: 1 }], 1, 1);
-  return { secret, publicKey, address };
+  const key = { secret, publicKey, address };
+  // The method is not enumerable, so a copy of the key has only the three fields.
+  return Object.defineProperty(key, NODE_INSPECT, { value: () => ({ ...key, secret: "***" }) });
 }
 
 /** Return an outside signer unchanged, or a signer with its own copy of a key from `newKey`. */

@@ -183,6 +183,16 @@ test("an invalid key is rejected without being quoted", async () => {
   }
 });
 
+test("Node.js prints a key without its secret, but JSON and copies keep it", () => {
+  const fields = { secret: alice.private_key, publicKey: key.publicKey, address: alice.address };
+  assert.equal(inspect(key), inspect({ ...fields, secret: "***" }));
+  assert.ok(!inspect({ keys: [key] }).includes(fields.secret));
+  assert.equal(key.secret, fields.secret);
+  for (const copy of [JSON.parse(JSON.stringify(key)), { ...key }, structuredClone(key)]) {
+    assert.deepEqual(copy, fields);
+  }
+});
+
 test("no error quotes a malformed secret or a misplaced private key", async () => {
   const { secret } = key;
   const send = (operation, options) => client.send(key, key.address, [operation], options);
