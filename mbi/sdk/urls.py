@@ -100,8 +100,13 @@ def _redact(text: str) -> str:
     """Replace the credentials and the query string of a malformed URL by asterisks."""
     text = re.sub(r"(?s)^(\w+://)?.*@", r"\1***@", text)  # From the scheme to the last @.
     text = re.sub(r"(?s)\?.*", "?***", text)  # Everything after the first question mark.
-    # Hide a port that is not a number: the text may be "user:password" without its "@host".
-    return re.sub(r"(?s):(?!//|\d+(/|$)).*", ":***", hide_secrets(text))
+    text = hide_secrets(text)
+    # The colons in an IPv6 address start no password.
+    ipv6_host = re.match(r"(\w+://)?(\*\*\*@)?\[[0-9A-Fa-f:.]+\]", text)
+    start = ipv6_host.end() if ipv6_host else 0
+    # Hide whatever cannot be a port: the text may be "user:password" without its "@host". White
+    # space after a port is shown, because it is then the mistake.
+    return text[:start] + re.sub(r"(?s):(?!//|\d{1,5}(/|\s*$)).*", ":***", text[start:])
 
 
 def request_target(path: str, query: Query) -> str:
