@@ -695,6 +695,7 @@ export class Client {
       }
     }
 
+    let replaced = null;
     for (;;) {
       const outcome = await this.#awaitOutcome(signed, deadlineMs, findOriginal);
       const { status, code, detail, height, original_id: originalId } = outcome;
@@ -705,6 +706,8 @@ export class Client {
         return original ?? { id: originalId, height: null, replayed: true };
       }
       if (code === "idempotency_conflict") throw conflictError(idempotencyKey, originalId);
+      // The signature is valid for the first chain, so this node serves another one.
+      if (code === "invalid_signature" && replaced) throw unconfirmedExpiryError(replaced);
       if (code === "expired") await this.#confirmExpiry(signed, deadlineMs);
       // Only an expired transaction can be replaced, because it can never be executed.
       if (code !== "expired" || performance.now() >= deadlineMs) {
@@ -721,6 +724,7 @@ export class Client {
         throw error;
       });
       if (replacement?.chainId !== signed.chainId) throw unconfirmedExpiryError(signed);
+      replaced = signed;
       signed = await signDraft(replacement);
     }
   }

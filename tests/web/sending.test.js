@@ -507,6 +507,20 @@ test("one call signs for one chain, and a new call follows the node", async (con
   await assert.rejects(send(pinned), { code: "wrong_chain" });
 });
 
+test("a replacement that reaches another chain leaves the first outcome unknown", async (context) => {
+  const proxy = await startProxy(context, client.url);
+  proxy.intercept = (request, response, pass) => {
+    if (request.method !== "POST") return pass();
+    proxy.intercept = (next, nextResponse, passNext) =>
+      next.method === "POST" ? respondWithProblem(nextResponse, 422, "invalid_signature") : passNext();
+    return pass(() => respondWithProblem(response, 422, "expired"));
+  };
+  const error = await pay(new Client(proxy.url), "1").then(assert.fail, (caught) => caught);
+  assert.equal(error.code, "outcome_unknown");
+  const outcome = await client.request(`/v1/transactions/${error.transactionId}`);
+  assert.equal(outcome.status, "finalized");
+});
+
 test("an expired transaction is replaced after an outage of the status", async (context) => {
   const proxy = await startProxy(context, client.url);
   proxy.intercept = (request, response, pass) => {
