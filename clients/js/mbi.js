@@ -618,7 +618,8 @@ export class Client {
    * @throws {MbiError} `idempotency_conflict` if the transaction `originalId` used the key for
    *   another request, `outcome_unknown` if the transaction `transactionId` may still take effect
    *   or may have done so, or the code with which that transaction was rejected or failed.
-   *   `unreachable` means that the node did not respond in time, and this call had no effect.
+   *   `unreachable` means that the node did not respond in time, and this call had no effect,
+   *   provided that the URL served one chain throughout.
    */
   async send(key, sender, operations, options = {}, ...surplus) {
     rejectSurplus(surplus, "send(key, sender, operations, { idempotencyKey, memo })");
