@@ -707,7 +707,7 @@ export class Client {
         return original ?? { id: originalId, height: null, replayed: true };
       }
       if (code === "idempotency_conflict") throw conflictError(idempotencyKey, originalId);
-      // The signature is valid for the first chain, so this node serves another one.
+      // The client has verified the signature, so a node that rejects it serves another chain.
       if (code === "invalid_signature" && replaced) throw unconfirmedExpiryError(replaced);
       if (code === "expired") await this.#confirmExpiry(signed, deadlineMs);
       // Only an expired transaction can be replaced, because it can never be executed.
@@ -720,13 +720,13 @@ export class Client {
       }
       await sleep(RETRY_PAUSE_MS);
       // The node can name another chain now, even though it has just confirmed the first one.
-      const replacement = await newDraft().catch((error) => {
+      const draft = await newDraft().catch((error) => {
         if (error.code === "wrong_chain") return null;
         throw error;
       });
-      if (replacement?.chainId !== signed.chainId) throw unconfirmedExpiryError(signed);
+      if (draft?.chainId !== signed.chainId) throw unconfirmedExpiryError(signed);
       replaced = signed;
-      signed = await signDraft(replacement);
+      signed = await signDraft(draft);
     }
   }
 
