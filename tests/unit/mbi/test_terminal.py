@@ -5,6 +5,7 @@ from __future__ import annotations
 import fcntl
 import os
 import signal
+import socket
 import termios
 from contextlib import closing
 from pathlib import Path
@@ -14,7 +15,6 @@ import pytest
 from ledger.genesis import genesis_json
 from tests.support.genesis import make_network
 from tests.unit.mbi.commands import mbi
-from tests.unit.mbi.fake_node import NOT_READY, FakeNode
 from tests.unit.mbi.terminal import MBI, Terminal, assert_one_turn, needs_lock
 from tests.unit.waiting import DEADLINE_S
 
@@ -35,17 +35,21 @@ def test_ctrl_c_is_reported_and_stops_the_script() -> None:
 
 
 @pytest.mark.parametrize("line", ["bench run --url", "node restore --home home"])
-def test_ctrl_c_stops_the_script_of_a_command_that_cleans_up(node: FakeNode, line: str) -> None:
+def test_ctrl_c_stops_the_script_of_a_command_that_cleans_up(line: str) -> None:
     Path("home").mkdir()
     Path("home/genesis.json").write_bytes(genesis_json(make_network()))
-    # Both commands keep asking a node that is not ready for them.
-    node.status |= {"state": "starting", "dev": True}
-    node.documents["/v1/snapshot"] = NOT_READY
-    with closing(Terminal(f"{MBI} {line} {node.url}; echo continued")) as terminal:
-        terminal.read_until("<request>")
-        terminal.type("\x03")
-        terminal.read_until("interrupted")
-        assert terminal.shell.wait(DEADLINE_S) == -signal.SIGINT
+    # While a command waits for a response, it runs no destructor that could discard the Ctrl-C.
+    with socket.create_server(("127.0.0.1", 0)) as silent_node:
+        silent_node.settimeout(DEADLINE_S)
+        url = f"http://127.0.0.1:{silent_node.getsockname()[1]}"
+        with closing(Terminal(f"{MBI} {line} {url}; echo continued")) as terminal:
+            connection, _ = silent_node.accept()
+            with connection:  # Closing it ends a read that began just after the signal.
+                assert connection.recv(1)
+                # A typed Ctrl-C is delivered later, perhaps after the connection has closed.
+                os.killpg(terminal.shell.pid, signal.SIGINT)
+            terminal.read_until("interrupted")
+            assert terminal.shell.wait(DEADLINE_S) == -signal.SIGINT
     assert not list(Path().glob("bench-*"))
 
 
