@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 import tempfile
@@ -185,13 +186,16 @@ def temporary_network(
 
     Yields:
         The network, and the key of an account that can fund the benchmark.
+
+    Raises:
+        UsageError: A port is in use, or no directory can be created in ``TMPDIR``.
     """
     try:
         require_free_ports(nodes)
     except UsageError as error:
         raise UsageError(f"{error}; to measure a running network instead, use --url URL") from error
-    on_progress(f"starting a temporary network (validators: {len(nodes)})")
-    with tempfile.TemporaryDirectory(prefix="mbi-bench-", ignore_cleanup_errors=True) as directory:
+    with _create_temporary_directory() as directory:
+        on_progress(f"starting a temporary network (validators: {len(nodes)})")
         # Without a seed, the keys are random.
         network = build_network(Path(directory), nodes, seed=None)
         issuer = next(account for account in network.accounts if account.name == ISSUER)
@@ -201,3 +205,19 @@ def temporary_network(
             target = query_target([node.http for node in network.nodes], asset)
             target = replace(target, nodes=network.nodes, processes=processes)
             yield target, Key(bytes.fromhex(issuer.private_key))
+
+
+def _create_temporary_directory() -> tempfile.TemporaryDirectory[str]:
+    # By itself, Python replaces an unusable TMPDIR with a directory that may be on another disk.
+    parent = os.environ.get("TMPDIR") or tempfile.gettempdir()
+    try:
+        return tempfile.TemporaryDirectory(
+            prefix="mbi-bench-",
+            dir=os.path.realpath(parent, strict=True),
+            ignore_cleanup_errors=True,
+        )
+    except OSError as error:
+        raise UsageError(
+            f"the temporary network cannot be created in {parent}: {error.strerror}; set TMPDIR to "
+            "an existing directory that you can write to"
+        ) from error
