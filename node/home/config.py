@@ -246,12 +246,12 @@ def load_config(home: Path, environment: Mapping[str, str]) -> NodeConfig:
     """
     path = home / "config.toml"
     document = read_toml(path)
-    source = str(path)  # An error message names the file and the variables that were applied.
     for variable, text in environment.items():
         section, separator, key = variable.removeprefix(ENVIRONMENT_PREFIX).lower().partition("__")
         if separator and variable.startswith(ENVIRONMENT_PREFIX):
-            source += f", {variable}"
+            # Validate the variable alone, so that a later error can only be the file's.
+            parse_settings({section: {key: text}}, NodeConfig, variable)
             table = document.setdefault(section, {})
             if isinstance(table, dict):  # Otherwise, parse_settings reports the invalid section.
                 table[key] = text
-    return parse_settings(document, NodeConfig, source)
+    return parse_settings(document, NodeConfig, str(path))

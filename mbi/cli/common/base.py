@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Iterator
 from functools import cached_property
 from itertools import islice
 from pathlib import Path
@@ -41,6 +42,13 @@ MINOR_UNITS_ADVICE: Final = "if you meant minor units, write them as in 731minor
 """Advice for a malformed amount. A user who dropped the word "minor" would pay far too much."""
 
 _DEFAULT_SOURCE: Final = "the default settings"
+_SETTING_FLAGS: Final = {
+    "node": "--node",
+    "timeout": "--timeout",
+    "keys": "--key-dir",
+    "passphrase_file": "--passphrase-file",
+}
+"""The command-line option for each field of :class:`Settings`."""
 _PathText = Annotated[str, Meta(pattern=r"^[^\x00]*$")]
 """A path. TOML can express a null character, which no path may contain."""
 
@@ -88,30 +96,32 @@ class Session:
     @cached_property
     def settings(self) -> Settings:
         """The merged settings. They are loaded on first use, since some commands need none."""
+        values: dict[str, Any] = {}
+        sources: dict[str, str] = {}
+        for source, name, value in self._given_settings():
+            values[name] = value
+            sources[name] = source
+        for name, value in values.items():  # One at a time, so that an error names its source.
+            parse_settings({name: value}, Settings, sources[name])
+        self._keys_source = sources.get("keys", _DEFAULT_SOURCE)
+        return parse_settings(values, Settings, "the settings")
+
+    def _given_settings(self) -> Iterator[tuple[str, str, object]]:
+        """Yield the source, name and value of each setting, from lowest to highest priority."""
+        if "XDG_DATA_HOME" in os.environ:
+            yield "XDG_DATA_HOME", "keys", f"{os.environ['XDG_DATA_HOME']}/mbi/keys"
         # Unlike `Path.expanduser`, this does not fail for a user without a home directory.
         config_home = os.path.expanduser(os.environ.get("XDG_CONFIG_HOME") or "~/.config")
         config_file = Path(config_home, "mbi", "config.toml")
-        values: dict[str, Any] = {}
-        sources = list(self.flags)  # named in the error message if a value is invalid
-        if "XDG_DATA_HOME" in os.environ:
-            values["keys"] = f"{os.environ['XDG_DATA_HOME']}/mbi/keys"
-            self._keys_source = "XDG_DATA_HOME"
         if config_file.exists():
-            configured = read_toml(config_file)
-            values |= configured
-            sources.append(str(config_file))
-            if "keys" in configured:
-                self._keys_source = str(config_file)
+            for name, value in read_toml(config_file).items():
+                yield str(config_file), name, value
         for name in Settings.__struct_fields__:
             variable = f"MBI_{name.upper()}"
             if text := os.environ.get(variable):
-                values[name] = text
-                sources.append(variable)
-        if "MBI_KEYS" in sources:
-            self._keys_source = "MBI_KEYS"
-        if "keys" in self.flags:
-            self._keys_source = "--key-dir"
-        return parse_settings(values | self.flags, Settings, ", ".join(sources))
+                yield variable, name, text
+        for name, text in self.flags.items():
+            yield _SETTING_FLAGS[name], name, text
 
     def wait_timeout_s(self, default_s: float) -> float:
         """Return how long to wait for an event, such as a transaction becoming final.
@@ -273,7 +283,7 @@ class LocalGroup(MbiGroup):
     command_class = LocalCommand
 
 
-def _setting_option(flag: str, setting: str, metavar: str, help_text: str) -> click.Option:
+def _setting_option(setting: str, metavar: str, help_text: str) -> click.Option:
     """Return an option that overrides a field of :class:`Settings`."""
 
     def store(context: click.Context, _: click.Parameter, value: str | None) -> None:
@@ -282,13 +292,13 @@ def _setting_option(flag: str, setting: str, metavar: str, help_text: str) -> cl
 
     # The prefix `global_` keeps the parameter's name distinct from a command's own parameters, such
     # as `keys`.
-    names = [flag, f"global_{setting}"]
+    names = [_SETTING_FLAGS[setting], f"global_{setting}"]
     return click.Option(names, metavar=metavar, expose_value=False, callback=store, help=help_text)
 
 
 def timeout_option(help_text: str) -> click.Option:
     """Return ``--timeout`` with the help of one command; see :meth:`Session.wait_timeout_s`."""
-    return _setting_option("--timeout", "timeout", "SECONDS", help_text)
+    return _setting_option("timeout", "SECONDS", help_text)
 
 
 def _enable_json(context: click.Context, _: click.Parameter, value: bool) -> None:
@@ -308,19 +318,17 @@ TIMEOUT_OPTION: Final = timeout_option(
 )
 NODE_OPTIONS: Final = (
     _setting_option(
-        "--node", "node", "URL", f"Node to connect to.  [env: MBI_NODE; default: {NODE_DEFAULT}]"
+        "node", "URL", f"Node to connect to.  [env: MBI_NODE; default: {NODE_DEFAULT}]"
     ),
     TIMEOUT_OPTION,
 )
 KEY_OPTIONS: Final = (
     _setting_option(
-        "--key-dir",
         "keys",
         "DIR",
         f"Directory of your key files.  [env: MBI_KEYS; default: {KEYS_DEFAULT}]",
     ),
     _setting_option(
-        "--passphrase-file",
         "passphrase_file",
         "FILE",
         "Read the key passphrase from this file (mode 0600) instead of prompting.  "

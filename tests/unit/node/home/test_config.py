@@ -85,8 +85,13 @@ def test_an_invalid_setting_is_rejected_with_its_name(
 
 def test_an_invalid_environment_variable_is_rejected_with_its_name(tmp_path: Path) -> None:
     for name, value in (("MBI_HTTP__SPEED", "1"), ("MBI_P2P__PORT", "many")):
-        with pytest.raises(ConfigError, match=name):
-            load_config(write(tmp_path, ""), {name: value})
+        with pytest.raises(ConfigError, match=f"^{name}: "):
+            load_config(write(tmp_path, ""), {"MBI_LOG__LEVEL": "debug", name: value})
+
+
+def test_an_invalid_setting_in_the_file_names_no_variable(tmp_path: Path) -> None:
+    with pytest.raises(ConfigError, match=r"config\.toml: .* at `http\.port`"):
+        load_config(write(tmp_path, "[http]\nport = -1"), {"MBI_HTTP__HOST": "::1"})
 
 
 @pytest.mark.parametrize("text", ["[http\n", "\xff"])
