@@ -21,6 +21,7 @@ import ssl
 import time
 from collections.abc import Mapping, Sequence
 from http import HTTPStatus
+from numbers import Real
 from typing import Any, Final
 
 import msgspec
@@ -120,6 +121,14 @@ class _NodeFailure(PicklableError):
         a new check before each retry would use up the one request that is allowed."""
 
 
+def require_real_timeout(timeout_s: object) -> None:
+    """Raise :class:`UsageError` unless a timeout is a ``numbers.Real``."""
+    if not isinstance(timeout_s, Real):
+        raise UsageError(
+            f"timeout must be an int or a float, in seconds, got {quote_input(timeout_s)}"
+        )
+
+
 class NodePool:
     """The nodes of one client. :class:`mbi.Client` explains the arguments."""
 
@@ -134,6 +143,7 @@ class NodePool:
     ) -> None:
         if not urls:
             raise UsageError("a client needs at least one node URL, such as http://127.0.0.1:26101")
+        require_real_timeout(timeout_s)
         if not 0 < timeout_s <= TIMEOUT_S_MAX:
             raise UsageError(f"timeout must be above 0 and at most 30 days, got {timeout_s} s")
         if chain_id is not None:
@@ -142,7 +152,7 @@ class NodePool:
         """The nodes, in the order in which they are tried."""
         self.chain_id = plain_text(chain_id)
         """The expected chain id. If none was given, the first node that is checked sets it."""
-        self.timeout_s = timeout_s
+        self.timeout_s = float(timeout_s)
         self.min_height = 0
         """The greatest height that this client has seen."""
         self.decimals: dict[str, int] = {}

@@ -32,7 +32,7 @@ from mbi.errors import (
     UsageError,
 )
 from mbi.results import Event, Json, Receipt
-from mbi.sdk.pool import NOT_FOUND, Call, NodePool
+from mbi.sdk.pool import NOT_FOUND, Call, NodePool, require_real_timeout
 from mbi.sdk.requests import validate_address
 from mbi.sdk.steps import MSGPACK, SNAPSHOT, Emit, Read, Sleep, Steps
 from mbi.sdk.transactions import Transaction
@@ -314,6 +314,7 @@ def wait(
     """Implement :meth:`mbi.Client.wait`."""
     transaction_id = plain_text(transaction_id)
     timeout_s = pool.timeout_s if timeout_s is None else timeout_s
+    require_real_timeout(timeout_s)
     deadline = time.monotonic() + timeout_s
     pause_s = POLL_FIRST_S
     while True:
@@ -328,7 +329,7 @@ def wait(
             explanation = reason or pruning_hint(document)
             suffix = f" ({explanation})" if explanation else ""
             cause = TimeoutError(
-                f"its status is {document['status']} after {timeout_s:g} s{suffix}"
+                f"its status is {document['status']} after {float(timeout_s):g} s{suffix}"
             )
             raise OutcomeUnknown(
                 f"the outcome of transaction {transaction_id} is unknown: {cause}",
