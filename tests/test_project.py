@@ -13,6 +13,9 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from mbi.localnet.network import NODES_PER_GROUP_MAX
+from tests.support.chain import Chain
+from tests.support.genesis import make_economy
+from tests.support.operations import pay
 
 ROOT = Path(__file__).parent.parent
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
@@ -167,3 +170,8 @@ def test_image_and_compose_file_carry_the_version_of_the_package() -> None:
 
 def test_image_has_a_home_directory_for_every_possible_node() -> None:
     assert f"$(seq 1 {NODES_PER_GROUP_MAX})" in (ROOT / "Dockerfile").read_text()
+
+
+def test_failed_assertion_of_a_shared_helper_shows_the_actual_value() -> None:
+    with pytest.raises(AssertionError, match="account_unknown"):
+        Chain(make_economy()).expect_failure("ok", "alice", pay("nobody", 1))
