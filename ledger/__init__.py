@@ -8,6 +8,7 @@ Each module imports only from the lines below it in this list:
 - ``execution``: executes finalized blocks. Start reading here.
 - ``payments``: a shortcut with which ``execution`` handles ordinary payments faster.
 - ``genesis``: the genesis file and the initial state.
+- ``failures``: describes a failed transaction for people.
 - ``json_codec``, ``state``, ``block_rules``: the JSON form, the Merkle state, and body validation.
 - ``movements``: the changes to balances that follow from a receipt, for statements.
 - ``transaction``: signing, decoding and receipts.

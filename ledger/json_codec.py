@@ -332,6 +332,16 @@ def field_types(structure: type[Struct]) -> Mapping[str, Any]:
     return {name: hints[name] for name in structure.__struct_fields__}
 
 
+@cache
+def fields_of_type(structure: type[Struct], field_type: Any) -> list[str]:
+    """Return the names of the fields whose type is ``field_type`` or a union that includes it."""
+    return [
+        name
+        for name, annotation in field_types(structure).items()
+        if annotation == field_type or field_type in union_members(annotation)
+    ]
+
+
 def base_type(annotation: Any) -> Any:
     """Strip ``Annotated[...]`` and ``| None`` from a type annotation."""
     is_wrapped = get_origin(annotation) is Annotated or NoneType in get_args(annotation)

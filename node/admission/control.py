@@ -11,8 +11,8 @@ apply to all sources:
 - Validating a transaction that is then not admitted is *wasted* work. A source that causes too much
   wasted work is *paused*: its transactions are not validated for a while.
 - A transaction is *known* if a pending or executed one has its id. An honest peer that is behind
-  gossips such transactions. They therefore do not count as wasted work, but a flood of them is
-  dropped undecoded.
+  gossips such transactions, and a client submits them to wait longer. They therefore do not count
+  as wasted work. A peer's flood of them is dropped undecoded, and a client pays with its CPU time.
 
 If there is no room or the source is paused, a client's request waits briefly and is then rejected.
 Gossiped transactions are dropped at once; the node fetches them later if a block contains them. In
@@ -79,8 +79,7 @@ QUEUE_FULL: Final = CapacityRejection(
 )
 SOURCE_PAUSED: Final = CapacityRejection(
     "too_many_rejections",
-    "this client recently submitted too many invalid or already known transactions; "
-    "send the same bytes again later",
+    "this client recently submitted too many invalid transactions; send the same bytes again later",
 )
 
 

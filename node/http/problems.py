@@ -313,7 +313,7 @@ class SenderQuota(Problem):
 
 
 class TooManyRejections(Problem):
-    """This client recently submitted too many invalid or already known transactions.
+    """This client recently submitted too many invalid transactions.
 
     Fix the cause of the earlier rejections, wait for the time in `Retry-After`, and submit again.
     """

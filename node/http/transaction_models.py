@@ -8,13 +8,13 @@ display a page of transactions without further requests.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from functools import cache
 from typing import Any, Final, Literal
 
 from msgspec import Struct
 
-from ledger.errors import AccountUnknown, InvariantViolation
+from ledger.errors import InvariantViolation
 from ledger.execution import find_original
+from ledger.failures import UNPROVEN_SENDER, failed_operation_index, failure_detail
 from ledger.idempotency import IdempotencyConflict, IdempotencyDuplicate, used_key_error
 from ledger.instruments.orders import HoldOrdered, OrderHold
 from ledger.instruments.settlements import (
@@ -22,12 +22,11 @@ from ledger.instruments.settlements import (
     SettlementEnded,
 )
 from ledger.instruments.titles import ChargeTitle
-from ledger.json_codec import field_types, union_members
+from ledger.json_codec import fields_of_type
 from ledger.movements import movements
 from ledger.operation import Agencies
 from ledger.registry import AnyEvent, AnyOperation, event_accounts
 from ledger.transaction import (
-    NO_OPERATION,
     OK_CODE,
     DecodedTransaction,
     Receipt,
@@ -46,7 +45,6 @@ from ledger.values import (
     TimeMs,
     encode,
     format_address,
-    name_of,
 )
 from node.http.problems import problem_kinds
 from node.http.routing import PageRequest, ResponseModel
@@ -63,7 +61,6 @@ TransactionStatus = Literal[
 ]
 
 _USED_KEY_CODES: Final = (IdempotencyDuplicate.code, IdempotencyConflict.code)
-_UNPROVEN_SENDER: Final = "this receipt does not prove who sent the transaction"
 
 
 class Outcome(ResponseModel):
@@ -107,6 +104,10 @@ class Outcome(ResponseModel):
     """The time of the block at `first_height`, if the status is `unknown`. A transaction can be
     included only during the last 10 minutes before it expires. If its `until_ms` is more than 10
     minutes after `first_time_ms`, it therefore cannot be in a block below `first_height`."""
+    events: tuple[AnyEvent, ...] | None = None
+    """The events that the operations produced, in order. The response to a submission has them only
+    with `wait`, for the status `finalized`. If they are null even then, the response had no room
+    for them, and `/v1/transactions/{id}` has them."""
 
 
 class BalanceChange(ResponseModel):
@@ -145,7 +146,7 @@ class Transaction(Outcome):
     """A transaction with its contents and its effects.
 
     If the status is `unknown`, `rejected` or `expired`, the node lacks the contents, and every
-    field from `time_ms` to `ended_orders` is null. An empty list always means that there are none.
+    field from `events` to `ended_orders` is null. An empty list always means that there are none.
     """
 
     time_ms: TimeMs | None = None
@@ -168,8 +169,6 @@ class Transaction(Outcome):
     weight of their transactions."""
     operations: tuple[AnyOperation, ...] | None = None
     """The requested operations. An account that they name need not have signed."""
-    events: tuple[AnyEvent, ...] | None = None
-    """The events that the operations produced, in order."""
     changes: tuple[BalanceChange, ...] | None = None
     """The changes to available balances. Locking an amount in a settlement or under a court order
     counts as a debit."""
@@ -191,8 +190,8 @@ class Transaction(Outcome):
 # --- Outcomes -------------------------------------------------------------------------------------
 
 
-def find_outcome(node: Node, transaction_id: Digest) -> Outcome:
-    """Look up the status of a transaction, without describing its contents."""
+def find_outcome(node: Node, transaction_id: Digest, *, with_events: bool = False) -> Outcome:
+    """Look up the status of a transaction, and on request the events of a successful one."""
     location = node.chain.locate_transaction(transaction_id)
     if location is not None:
         receipt = node.queries.receipt(location.height, location.index)
@@ -206,6 +205,8 @@ def find_outcome(node: Node, transaction_id: Digest) -> Outcome:
             fields |= _explanation_fields(node, decoded, receipt)
         elif receipt.code != OK_CODE:
             fields["detail"] = problem_kinds()[receipt.code].title
+        elif with_events:
+            fields["events"] = receipt.events
         return Outcome(**fields)
     if node.mempool.get_by_id(transaction_id) is not None:
         return Outcome(id=transaction_id, status="pending", detail=node.readiness.reason)
@@ -235,11 +236,6 @@ def _final_outcome_fields(receipt: Receipt, location: Location) -> dict[str, Any
     }
 
 
-def failed_operation_index(receipt: Receipt) -> int | None:
-    """Return the position of the operation that failed, or None if no operation failed."""
-    return None if receipt.operation_index == NO_OPERATION else receipt.operation_index
-
-
 def _explanation_fields(
     node: Node, decoded: DecodedTransaction, receipt: Receipt
 ) -> dict[str, Any]:
@@ -247,43 +243,13 @@ def _explanation_fields(
     if receipt.code == OK_CODE:
         return {}
     if receipt.code not in _USED_KEY_CODES:
-        return {"detail": _failure_detail(decoded, receipt)}
+        return {"detail": failure_detail(decoded.transaction, receipt)}
     original = find_original(node.state, decoded.transaction)
     if original is None:
         raise InvariantViolation("idempotency_index", f"the key of {decoded.id.hex()} is missing")
     # The ledger looks up the key before it checks the sender's signatures.
-    detail = f"{used_key_error(decoded.transaction, original)}; {_UNPROVEN_SENDER}"
+    detail = f"{used_key_error(decoded.transaction, original)}; {UNPROVEN_SENDER}"
     return {"detail": detail, "original_id": original.transaction_id}
-
-
-def _failure_detail(decoded: DecodedTransaction, receipt: Receipt) -> str:
-    """Describe a failure by naming the operation that failed and its accounts.
-
-    The original error message is not available, because a receipt stores only the error code.
-    """
-    sender = decoded.transaction.sender
-    operations = decoded.transaction.operations
-    index = failed_operation_index(receipt)
-    # An operation acts for its `source` account, or for the sender if it has no source.
-    if index is None:
-        # The transaction failed before its first operation, when the acting accounts were checked.
-        # The receipt does not say which of them failed the check, so name them all.
-        actors = dict.fromkeys([sender, *(operation.source or sender for operation in operations)])
-        names = " and ".join(map(format_address, actors))
-        return f"it failed before its first operation, in the name of {names}; {_UNPROVEN_SENDER}"
-    operation = operations[index]
-    accounts = {
-        name: getattr(operation, name) for name in _fields_of_type(type(operation), Address)
-    }
-    accounts["source"] = operation.source or sender
-    roles = [f"{name} {format_address(address)}" for name, address in accounts.items() if address]
-    position = f"operation {index + 1} of {len(operations)}"
-    detail = f"{position} ({name_of(type(operation))}) failed, with {', '.join(roles)}"
-    if receipt.code == AccountUnknown.code:
-        detail += "; every account that the operation names must be registered"
-    if accounts["source"] not in proven_accounts(decoded.transaction, receipt):
-        detail += "; this receipt does not prove that the source signed"
-    return detail
 
 
 # --- Transactions ---------------------------------------------------------------------------------
@@ -404,20 +370,10 @@ def first_location(node: Node, settlement: Digest) -> Location | None:
 def _field_values(structs: Iterable[Struct], field_type: Any) -> Iterator[Any]:
     """Yield the value of every field that is declared with the given type, unless it is None."""
     for struct in structs:
-        for name in _fields_of_type(type(struct), field_type):
+        for name in fields_of_type(type(struct), field_type):
             value = getattr(struct, name)
             if value is not None:
                 yield value
-
-
-@cache
-def _fields_of_type(struct_type: type[Struct], field_type: Any) -> list[str]:
-    """Return the names of the fields whose type is ``field_type`` or a union that includes it."""
-    return [
-        name
-        for name, annotation in field_types(struct_type).items()
-        if annotation == field_type or field_type in union_members(annotation)
-    ]
 
 
 def _balance_changes(events: Iterable[AnyEvent]) -> tuple[BalanceChange, ...]:

@@ -9,6 +9,7 @@ from aiohttp import web
 
 from ledger.errors import TooLarge
 from ledger.execution import simulate
+from ledger.failures import failed_operation_index
 from ledger.json_codec import record_to_json
 from ledger.registry import AnyEvent
 from ledger.transaction import OK_CODE, DecodedTransaction, decode_transaction
@@ -18,7 +19,6 @@ from node.http.limits.connection import CONNECTION
 from node.http.problems import problem_kinds
 from node.http.routes.submission import pruned_problem, read_transaction
 from node.http.routing import ResponseModel, post
-from node.http.transaction_models import failed_operation_index
 from node.node import Node
 
 DECODED_SIZE_FACTOR: Final = 12

@@ -76,6 +76,9 @@ class Status(ResponseModel):
     a validator, provided that it has the consensus key."""
     now_ms: TimeMs
     """The current time on this node's clock."""
+    validity_window_ms: int
+    """The network's parameter of this name. A node accepts a transaction only if its `until_ms` is
+    at most this far ahead of `now_ms`."""
 
 
 @get("/v1/status")
@@ -103,6 +106,7 @@ async def status(node: Node) -> Status:
         reason=health.reason,
         can_vote=health.can_vote,
         now_ms=now_ms(),
+        validity_window_ms=node.state.parameters.validity_window_ms,
     )
 
 

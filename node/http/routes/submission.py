@@ -10,8 +10,10 @@ be out of date reports ``not_ready`` in place of a rejection that catching up co
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Iterable
 from contextlib import suppress
-from functools import cache
+from time import monotonic
 from typing import Annotated, Any, Final, Literal
 
 import msgspec
@@ -29,11 +31,11 @@ from ledger.errors import (
 )
 from ledger.json_codec import hex_to_bytes
 from ledger.records import VALIDITY_WINDOW_MS_MAX
-from ledger.values import Digest, name_of
+from ledger.values import Digest, encode, name_of
 from node.admission.control import RETRY_AFTER_S
 from node.admission.queue import SubmitResult
 from node.health.readiness import failure_summary
-from node.http.limits.connection import CONNECTION
+from node.http.limits.connection import CONNECTION, HttpConnection
 from node.http.problems import (
     HeightNotReached,
     InvalidBody,
@@ -51,13 +53,19 @@ from node.http.routing import (
     serializer_for,
     wait_for_height,
 )
-from node.http.transaction_models import Outcome, find_outcome
+from node.http.transaction_models import PAGE_BYTES, Outcome, find_outcome
 from node.node import Node
 
 BATCH_TRANSACTIONS_MAX: Final = 1000
 """Maximum number of transactions in a batch. Verifying their signatures takes about 20 ms."""
 BATCH_ITEM_MEMORY_BYTES: Final = 128
 """Estimated memory overhead of a queued transaction. It counts toward ``http.buffer_mib``."""
+OUTCOME_MEMORY_BYTES: Final = 512
+"""Estimated memory of an outcome without its events, while a request waits for it and encodes it.
+It also counts toward ``http.buffer_mib``."""
+EVENTS_BYTES: Final = 4 * PAGE_BYTES
+"""A response includes no further events once their encoded size has reached this. The event of a
+payment has about 100 bytes at most, but one transaction can have a thousand events."""
 WAIT_S: Final = 10.0
 """Default time for which a request waits for a block."""
 PRUNED_DETAIL: Final = (
@@ -132,17 +140,16 @@ async def submit_transaction(
 
     Args:
         body: The signed transaction, either wrapped in JSON or as raw bytes.
-        wait: Set this to `finalized` to delay the response until the transaction is final.
+        wait: Set this to `finalized` to delay the response until the transaction is final. The
+            outcome of a successful transaction then has its `events`.
         timeout: The longest time to wait, in seconds. The default is 10, and the maximum is 30.
             It requires `wait`.
     """
-    if timeout is not None and wait is None:
-        raise InvalidParameter("timeout: this parameter has no effect without wait=finalized")
-    timeout_s = WAIT_S if timeout is None else timeout
+    timeout_s = _timeout_s(wait, timeout)
     (result,) = await submit_for_client(node, request, [body])
     if result.status == "pruned":
         raise pruned_problem(node)
-    outcome = _to_outcome(node, result)
+    outcome = _to_outcome(node, result, with_events=wait is not None)
     if result.id is None or outcome.status == "rejected":
         raise rejection_problem(outcome)
     if wait is not None and outcome.status == "pending":
@@ -155,49 +162,108 @@ async def submit_transaction(
 
 @post("/v1/transactions/batch", _read_batch)
 async def submit_batch(
-    node: Node, request: web.Request, body: list[bytes]
+    node: Node,
+    request: web.Request,
+    body: list[bytes],
+    wait: Literal["finalized"] | None = None,
+    timeout: Seconds | None = None,
 ) -> JsonResponse[dict[str, list[Outcome]]]:
     """Submit up to 1,000 signed transactions.
 
     Each transaction is accepted or rejected on its own. The `items` of the response give the
-    outcomes in the order of the request, without waiting for finality. If some rejections are
-    temporary, the `Retry-After` header gives the longest of their waiting times.
+    outcomes in the order of the request. If some rejections are temporary, the `Retry-After` header
+    gives the longest of their waiting times.
 
     Args:
         body: A JSON array of hex strings, or a msgpack array of binary values.
+        wait: Set this to `finalized` to delay the response until none of the transactions is
+            pending. The outcomes of the successful ones then have their `events`, as far as the
+            response has room. It has room for those of 1,000 payments.
+        timeout: The longest time to wait, in seconds. The default is 10, and the maximum is 30.
+            It requires `wait`.
     """
-    request[CONNECTION].reserve(BATCH_ITEM_MEMORY_BYTES * len(body))
+    timeout_s = _timeout_s(wait, timeout)
+    connection = request[CONNECTION]
+    connection.reserve(BATCH_ITEM_MEMORY_BYTES * len(body))
     results = await submit_for_client(node, request, body)
-
-    # Serializing each outcome separately would be slow. Most outcomes are "pending" and differ only
-    # in their id, so they are copied from one template. Under overload, most of the others are the
-    # same rejection, so each distinct result is serialized only once.
-    serialize = serializer_for(Outcome)
-    pending = serialize(Outcome(id=None, status="pending"))
-
-    @cache
-    def serialize_result(result: SubmitResult) -> Any:
-        return serialize(_to_outcome(node, result))
-
-    items = []
-    for result in results:
-        if result.id and result.status == "accepted":
-            items.append({**pending, "id": result.id.hex()})
-        else:
-            items.append(serialize_result(result))
-
+    connection.reserve(OUTCOME_MEMORY_BYTES * len(results))
+    if wait is None:
+        items = await _admission_items(node, results)
+    else:
+        await _wait_while_pending(node, filter(None, map(_admitted_id, results)), timeout_s)
+        items = await _latest_items(node, connection, results)
     delays_s = [result.retry_after_s for result in results if result.retry_after_s is not None]
     headers = {"Retry-After": str(max(delays_s))} if delays_s else {}
     return JsonResponse({"items": items}, status=200, **headers)
 
 
+def _timeout_s(wait: str | None, timeout: float | None) -> float:
+    if timeout is not None and wait is None:
+        raise InvalidParameter("timeout: this parameter has no effect without wait=finalized")
+    return WAIT_S if timeout is None else timeout
+
+
+def _admitted_id(result: SubmitResult) -> Digest | None:
+    """Return the id of a transaction that admission has found pending or final, or else None."""
+    return result.id if result.status in ("accepted", "known", "finalized") else None
+
+
+async def _admission_items(node: Node, results: list[SubmitResult]) -> list[Any]:
+    """Return the outcomes that admission has given to a batch, as JSON values."""
+    # Serializing each outcome separately would be slow. Most outcomes are "pending" and differ only
+    # in their id, so they are copied from one template. Under overload, most of the others are the
+    # same rejection, so each distinct result is serialized only once.
+    serialize = serializer_for(Outcome)
+    pending = serialize(Outcome(id=None, status="pending"))
+    serialized: dict[SubmitResult, Any] = {}
+    items = []
+    for result in results:
+        if result.id and result.status == "accepted":
+            items.append({**pending, "id": result.id.hex()})
+            continue
+        if result not in serialized:
+            serialized[result] = serialize(_to_outcome(node, result))
+            await asyncio.sleep(0)  # Let other tasks run, because a receipt can be large.
+        items.append(serialized[result])
+    return items
+
+
+async def _latest_items(
+    node: Node, connection: HttpConnection, results: list[SubmitResult]
+) -> list[msgspec.Raw]:
+    """Return the outcomes that a batch has now, with the events that fit, as encoded JSON."""
+    serialize = serializer_for(Outcome)
+    events_bytes = 0
+    items = []
+    for result in results:
+        if transaction_id := _admitted_id(result):
+            outcome = find_outcome(node, transaction_id, with_events=events_bytes < EVENTS_BYTES)
+        else:
+            outcome = _to_outcome(node, result)
+        item = msgspec.json.encode(serialize(outcome))
+        if outcome.events:
+            events_bytes += len(encode(outcome.events))
+            connection.reserve(len(item))
+        items.append(msgspec.Raw(item))
+        await asyncio.sleep(0)  # Let other tasks run, because a receipt can be large.
+    return items
+
+
 async def wait_for_outcome(node: Node, transaction_id: Digest, timeout_s: float) -> Outcome:
-    """Return the outcome of a submitted transaction once it is known, or after a timeout."""
-    # The limit on each client's CPU time may have paused this request after the transaction was
-    # admitted, so the transaction may already be final. Wait only if it is still pending.
-    if node.mempool.get_by_id(transaction_id) is not None:
-        await node.progress.wait_transaction(transaction_id, timeout_s)
-    return find_outcome(node, transaction_id)
+    """Return a submitted transaction's outcome and events once they are known, or at a timeout."""
+    await _wait_while_pending(node, [transaction_id], timeout_s)
+    return find_outcome(node, transaction_id, with_events=True)
+
+
+async def _wait_while_pending(node: Node, ids: Iterable[Digest], timeout_s: float) -> None:
+    deadline_s = monotonic() + timeout_s
+    for transaction_id in ids:
+        # The limit on each client's CPU time may have paused this request after the transaction was
+        # admitted, so the transaction may already be final. Wait only if it is still pending.
+        if node.mempool.get_by_id(transaction_id) is not None:
+            await node.progress.wait_transaction(transaction_id, deadline_s - monotonic())
+            if monotonic() >= deadline_s:
+                return
 
 
 async def submit_for_client(
@@ -259,10 +325,10 @@ def _defer_if_stale(node: Node, results: list[SubmitResult]) -> list[SubmitResul
     return [defer(result) if _depends_on_state(node, result) else result for result in results]
 
 
-def _to_outcome(node: Node, result: SubmitResult) -> Outcome:
+def _to_outcome(node: Node, result: SubmitResult, *, with_events: bool = False) -> Outcome:
     """Convert a result from admission to its API form."""
     if result.status == "finalized" and result.id is not None:
-        return find_outcome(node, result.id)
+        return find_outcome(node, result.id, with_events=with_events)
     if result.status == "pruned":
         return Outcome(
             id=result.id,

@@ -516,6 +516,23 @@ async def test_duplicates_cost_a_client_cpu_time_but_never_pause_it(
     assert not pipeline.admission.rejected
 
 
+@pytest.mark.parametrize("status", ["known", "finalized"])
+async def test_known_transactions_cost_a_client_cpu_time_but_never_pause_it(
+    pipeline: Pipeline, monkeypatch: pytest.MonkeyPatch, status: str
+) -> None:
+    monkeypatch.setattr(control, "WASTE_ALLOWANCE", 1)
+    monkeypatch.setattr(control, "WASTE_PER_S", 0)
+    monkeypatch.setattr(control, "WAIT_S", 0)
+    payment = pipeline.payment()
+    (pipeline.make_pending if status == "known" else pipeline.finalize)(payment)
+    charged_s: list[float] = []
+    for _ in range(3):
+        (result,) = await pipeline.admission.submit([payment.wire], on_wasted=charged_s.append)
+        assert result.status == status
+    assert len(charged_s) == 3
+    assert not pipeline.admission.rejected
+
+
 async def test_another_request_with_a_used_key_is_rejected_and_names_the_original(
     pipeline: Pipeline,
 ) -> None:

@@ -6,8 +6,9 @@ import asyncio
 import json
 import socket
 from collections.abc import Iterator
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -82,8 +83,14 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
 
     The scope is the package, so the node stops before tests in other packages patch the clock.
     """
-    directory = tmp_path_factory.mktemp("http") / "network"
-    network = build_network(directory, plan_nodes(1, 0, free_port(1)), seed="http")
+    with serving_node(tmp_path_factory.mktemp("http")) as running:
+        yield running
+
+
+@contextmanager
+def serving_node(directory: Path) -> Iterator[Served]:
+    """Run a new node. Tests with many payments need their own, because others page through all."""
+    network = build_network(directory / "network", plan_nodes(1, 0, free_port(1)), seed="http")
     home = network.nodes[0].home_path
     node = Node(OpenHome(home, load_config(home, {})))
     api = Api(network.nodes[0].http)
