@@ -6,7 +6,9 @@ synchronous and the asynchronous client only carry out the steps that these gene
 The modules form layers, and none imports from a layer above its own::
 
     client, async_client    the public classes
-    sending                 sending requests safely
+    sending, merging        the calls that send; sharing batches between asyncio tasks
+    batch                   signing and submitting a batch until its requests are settled
+    submissions             the rules that make a request take effect at most once
     simulation, streams     trying a transaction without its signatures; following events
     settlements             checking a settlement's terms against its id
     queries                 reading the clock, balances, receipts and lists

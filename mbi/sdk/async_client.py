@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import os
 import ssl
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mapping
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import closing
 from datetime import datetime
 from decimal import Decimal
@@ -24,16 +24,20 @@ from mbi.errors import TransactionError, UsageError
 from mbi.results import Deposit, Event, Json, Receipt, Settlement
 from mbi.sdk import queries, sending, settlements, simulation, streams
 from mbi.sdk.keys import Signer
+from mbi.sdk.merging import Merger
 from mbi.sdk.pool import TIMEOUT_S, NodePool
 from mbi.sdk.requests import Request
 from mbi.sdk.steps import (
     RESPONSE_BYTES_MAX,
+    Deliver,
     Emit,
     Exchange,
+    Gather,
     NoResponse,
     Read,
     Response,
     ResponseTooLarge,
+    Share,
     Sleep,
     Step,
     Steps,
@@ -45,6 +49,8 @@ T = TypeVar("T")
 REQUESTS_MAX: Final = 32
 """Limit on concurrent requests, not counting open event streams. By default, a node allows each
 client 64 requests including streams, so this limit leaves 32 for streams."""
+GATHERED_MAX: Final = REQUESTS_MAX // 2
+"""The generators of one ``Gather`` step that run at a time. They leave room for other requests."""
 KEEP_ALIVE_S: Final = 10.0
 """Time for which an unused connection is kept. It is below the node's idle timeout of 15 s."""
 
@@ -55,6 +61,10 @@ class AsyncClient:
     The tasks of one event loop can share it. Use it in ``async with``, or call :meth:`close`.
     Another event loop, such as that of a second ``asyncio.run``, gets a :class:`mbi.UsageError`
     unless the client was closed.
+
+    Calls that send at the same time share batches, whatever their accounts. Each keeps its own
+    result, error and timeout. The timeout starts when the call's batch is signed. Before that, a
+    call raises :class:`mbi.Unreachable` if no call has made progress for one timeout.
     """
 
     def __init__(
@@ -70,6 +80,7 @@ class AsyncClient:
             urls, chain_id=chain_id, timeout_s=timeout, retry=retry, headers=headers
         )
         self._connections = _Connections(ssl_context)
+        self._merger: Merger | None = None
         self._close_count = 0
         """The number of calls of ``close``. A stream of events ends when it changes."""
         self._stream_steps: set[asyncio.Task[Any]] = set()
@@ -216,7 +227,7 @@ class AsyncClient:
                 result = await perform(step)
 
     async def _perform(self, step: Step) -> Any:
-        """Perform one step and return its result. ``Sleep`` and ``Emit`` have none."""
+        """Perform one step and return its result, if it has one."""
         match step:
             case Exchange():
                 return await self._connections.exchange(step)
@@ -224,7 +235,28 @@ class AsyncClient:
                 return await stream.read()
             case Sleep(seconds):
                 await asyncio.sleep(seconds)
+            case Gather(generators):
+                await self._run_together(iter(generators))
+            case Share():
+                return await self._current_merger().share(step)
+            case Deliver(parcel):
+                await self._current_merger().deliver(parcel)
         return None
+
+    async def _run_together(self, generators: Iterator[Steps[None]]) -> None:
+        async def work() -> None:
+            for steps in generators:
+                await self._run(steps)
+
+        async with asyncio.TaskGroup() as workers:
+            for _ in range(GATHERED_MAX):
+                workers.create_task(work())
+
+    def _current_merger(self) -> Merger:
+        self._connections.bind_to_running_loop()
+        if self._merger is None or self._merger.has_ended:
+            self._merger = Merger(self._pool, self._run)
+        return self._merger
 
     def _listen(self, steps: Steps[None]) -> AsyncGenerator[Any, None]:
         """Return a stream that the next ``close`` ends, even if it has not been iterated yet."""
@@ -265,7 +297,8 @@ def _abandon(step: asyncio.Task[Any]) -> None:
 class AsyncAccount:
     """The same as :class:`mbi.Account`, with coroutines.
 
-    Cancelling a call does not withdraw its transaction, which may still take effect.
+    A call that is cancelled sends nothing more. But that does not withdraw a transaction that it
+    has sent, which may still take effect.
     """
 
     def __init__(self, sender: sending.Sender, run: Callable[[Steps[Any]], Awaitable[Any]]) -> None:
@@ -345,8 +378,8 @@ class _Connections:
             self._session = None  # A stream that resumes during the wait needs a new session.
             await session.close()
 
-    async def exchange(self, request: Exchange) -> Response | NoResponse:
-        """Send one request. A network error is returned instead of raised."""
+    def bind_to_running_loop(self) -> None:
+        """Raise :class:`UsageError` if there are connections in another event loop."""
         loop = asyncio.get_running_loop()
         if loop is not self._loop:
             if self._session is not None:
@@ -356,6 +389,10 @@ class _Connections:
                 )
             self._loop = loop
             self._slots = asyncio.Semaphore(REQUESTS_MAX)
+
+    async def exchange(self, request: Exchange) -> Response | NoResponse:
+        """Send one request. A network error is returned instead of raised."""
+        self.bind_to_running_loop()
         try:
             async with self._slots:
                 return await self._exchange(request)
@@ -385,7 +422,7 @@ class _Connections:
             response = await self._session.request(
                 request.method,
                 request.url,
-                data=request.body,
+                data=request.content(),
                 headers=request.headers,
                 allow_redirects=False,
                 timeout=aiohttp.ClientTimeout(connect=timeout_s, sock_read=timeout_s),

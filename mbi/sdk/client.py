@@ -21,11 +21,12 @@ from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 from mbi.errors import TransactionError, UsageError
 from mbi.results import Deposit, Event, Json, Receipt, Settlement
 from mbi.sdk import queries, sending, settlements, simulation, streams
+from mbi.sdk.batch import deliver_alone
 from mbi.sdk.connections import BlockingStream, Connections
 from mbi.sdk.keys import Signer
 from mbi.sdk.pool import TIMEOUT_S, NodePool
 from mbi.sdk.requests import Request
-from mbi.sdk.steps import Emit, Exchange, Read, Sleep, Step, Steps
+from mbi.sdk.steps import Deliver, Emit, Exchange, Gather, Read, Share, Sleep, Step, Steps
 from mbi.sdk.transactions import Transaction
 
 if TYPE_CHECKING:
@@ -354,7 +355,7 @@ class Client:
                 result = perform(step)
 
     def _perform(self, step: Step) -> Any:
-        """Perform one step and return its result. ``Sleep`` and ``Emit`` have none."""
+        """Perform one step and return its result, if it has one."""
         match step:
             case Exchange():
                 return self._connections.exchange(step)
@@ -362,6 +363,13 @@ class Client:
                 return stream.read()
             case Sleep(seconds):
                 time.sleep(seconds)
+            case Gather(generators):
+                for steps in generators:
+                    self._run(steps)
+            case Share(_, steps):
+                return self._run(steps)
+            case Deliver(parcel):
+                self._run(deliver_alone(self._pool, parcel))
         return None
 
     def _listen(self, steps: Steps[None]) -> Generator[Any, None, None]:
@@ -395,6 +403,11 @@ class Client:
     def _require_not_closed_since(self, close_count: int) -> None:
         if self._close_count != close_count:
             raise UsageError(streams.CLIENT_CLOSED)
+
+
+def run_steps(client: Client, function: Callable[..., Steps[T]], *arguments: object) -> T:
+    """Run ``function(pool, *arguments)`` with a client's nodes, for the ``mbi`` command."""
+    return client._run(function(client._pool, *arguments))  # noqa: SLF001 - its own module
 
 
 def _start_in_thread(function: Callable[[], T]) -> futures.Future[T]:
@@ -455,6 +468,7 @@ class Account:
             UsageError: An argument is invalid, so nothing was sent.
             TransactionError: This attempt had no effect. The error's ``reason`` gives the cause. An
                 earlier attempt may still succeed until another request uses its idempotency key.
+                Only a request with a key is signed again if its transaction expires.
             Unreachable: No node accepted the transaction in time, so this attempt had no effect.
             OutcomeUnknown: The transaction may have taken effect, or may still do so.
         """
@@ -520,7 +534,7 @@ class Account:
         return receipt
 
     def send_many(self, requests: Iterable[Request]) -> list[Receipt | TransactionError]:
-        """Send each request in its own transaction, with at most 500 transactions in flight.
+        """Send each request in its own transaction, in batches of up to 1,000.
 
         The requests can be executed in any order, and each succeeds or fails on its own.
 

@@ -34,6 +34,7 @@ from mbi.sdk.steps import (
     JSON,
     RESPONSE_BYTES_MAX,
     STREAMED_TYPES,
+    Body,
     Exchange,
     NoResponse,
     Response,
@@ -78,7 +79,7 @@ class Call(msgspec.Struct, kw_only=True):
 
     path: str
     query: Query = msgspec.field(default_factory=dict)
-    body: bytes | None = None
+    body: Body = None
     """The body of a POST request, or None for a GET request."""
     content_type: str = JSON
     accept: str = JSON
@@ -159,7 +160,7 @@ class NodePool:
         """Cache of the decimal places of assets, which never change."""
         self.is_development_chain = False
         """Whether the genesis has been verified to describe a development network."""
-        self._retry = retry
+        self.retry = retry
         """Whether to retry a node that has failed. If False, a node is used even if it is not
         ready, and a request is sent to it again only after a rate limit error."""
         self._checked_until: dict[NodeUrl, float] = {}
@@ -188,7 +189,7 @@ class NodePool:
         while next_try_s:
             node = min(next_try_s, key=next_try_s.__getitem__)
             now = time.monotonic()
-            is_too_late = max(now, next_try_s[node]) >= deadline
+            is_too_late = now >= deadline or next_try_s[node] > deadline
             if is_too_late and errors:  # The first attempt is made even after the deadline.
                 break
             if next_try_s[node] > now:
@@ -202,8 +203,10 @@ class NodePool:
                 if failure.is_permanent or not self._may_repeat(failure.error):
                     del next_try_s[node]
                 else:
-                    pause_s = max(failure.retry_after_s, _with_jitter(backoff_s[node]))
-                    next_try_s[node] = time.monotonic() + pause_s
+                    # The backoff ends at the deadline, so that a call uses its whole timeout.
+                    now = time.monotonic()
+                    backoff_end_s = min(now + _with_jitter(backoff_s[node]), deadline)
+                    next_try_s[node] = max(now + failure.retry_after_s, backoff_end_s)
                     backoff_s[node] = min(2 * backoff_s[node], BACKOFF_S_MAX)
             if call.was_unanswered and not call.is_repeatable:
                 break
@@ -221,13 +224,13 @@ class NodePool:
 
     def _may_repeat(self, error: MbiError) -> bool:
         is_rate_limit = isinstance(error, ApiProblem) and error.problem_code in RATE_LIMIT_CODES
-        return self._retry or is_rate_limit
+        return self.retry or is_rate_limit
 
     def _check(self, node: NodeUrl, call: Call, *, is_first_try: bool) -> Steps[None]:
         """Raise _NodeFailure unless the node serves the right chain and is fit for the call."""
         # The status could not change anything if readiness is ignored (no retries), there is no
         # chain id to compare, and there is no other node to choose.
-        has_nothing_to_check = not self._retry and self.chain_id is None and len(self.nodes) == 1
+        has_nothing_to_check = not self.retry and self.chain_id is None and len(self.nodes) == 1
         if has_nothing_to_check or time.monotonic() < self._checked_until.get(node, 0.0):
             return
         status_call = Call(path="/v1/status")
@@ -241,7 +244,7 @@ class NodePool:
         if status["chain_id"] != self.chain_id:
             message = f"node {node} serves the chain {status['chain_id']}, not {self.chain_id}"
             raise _NodeFailure(UsageError(f"{message}; check the URL"), is_permanent=True)
-        if status["ready"] or not self._retry:
+        if status["ready"] or not self.retry:
             self._checked_until[node] = time.monotonic() + CHECK_INTERVAL_S
             return
         # The node is not ready. Even a call that does not need a ready node prefers one. Such a
@@ -270,7 +273,7 @@ class NodePool:
     def _response_timeout_s(self) -> float:
         """Return the timeout for one response: a share of the timeout for the whole call."""
         share_s = self.timeout_s / min(len(self.nodes), _NODES_PER_TIMEOUT)
-        return min(share_s, RESPONSE_TIMEOUT_S) if self._retry else share_s
+        return min(share_s, RESPONSE_TIMEOUT_S) if self.retry else share_s
 
 
 def parse_chain_id(text: str) -> bytes:
@@ -327,7 +330,7 @@ def _decode(node: NodeUrl, call: Call, result: Response | NoResponse) -> Any:
         if call.accept != JSON:
             return result.body
         document = _parse_json(result.body)
-        if is_nodes_result(call.method, path, document):
+        if is_nodes_result(call.method, path, call.query, document):
             return document
     if not is_success:
         problem = _parse_json(result.body)
@@ -411,7 +414,7 @@ def _foreign_response(node: NodeUrl, call: Call, response: Response) -> _NodeFai
     elif response.status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE:
         advice = (
             "the request is too large for the proxy, so raise its limit to the node's 1 MiB "
-            "(client_max_body_size in nginx), or send fewer transactions in each call"
+            "(client_max_body_size in nginx), or send fewer transactions at a time"
         )
     message = (
         f"{node} responded to {_describe(call)} with HTTP {response.status} and "

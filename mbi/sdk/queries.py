@@ -19,6 +19,7 @@ import msgspec
 
 from ledger.errors import InvalidName, LedgerError, quote_input
 from ledger.idempotency import IdempotencyDuplicate, request_hash
+from ledger.records import DECIMALS_MAX, VALIDITY_WINDOW_MS_MAX
 from ledger.values import UNIX_EPOCH, units_text, validate_asset_id
 from mbi.errors import (
     ApiProblem,
@@ -34,6 +35,7 @@ from mbi.errors import (
 from mbi.results import Event, Json, Receipt
 from mbi.sdk.pool import NOT_FOUND, Call, NodePool, require_real_timeout
 from mbi.sdk.requests import validate_address
+from mbi.sdk.responses import KEYS_PATH
 from mbi.sdk.steps import MSGPACK, SNAPSHOT, Emit, Read, Sleep, Steps
 from mbi.sdk.transactions import Transaction
 from mbi.sdk.urls import Query, plain_text
@@ -41,9 +43,6 @@ from mbi.sdk.urls import Query, plain_text
 SNAPSHOT_PATH: Final = "/v1/snapshot"
 PAGE_ITEMS_MAX: Final = 100
 """The largest page that a node returns."""
-_PAGE_MATCHES_MIN: Final = 20
-"""The number of matches for which a page is worth reading. Fetching fewer transactions one by one
-costs the node less than a full page does."""
 PROOF_WAIT_S: Final = 30.0
 """Longest time for which a node may delay its response to a request for a proof, or for a snapshot,
 which begins with one. The node waits if the proof needs a block that is not final yet."""
@@ -57,7 +56,7 @@ VALID_FOR_MS: Final = 300_000
 window*, usually the next ten minutes. An expiry in the middle of that window is accepted even if
 the client's clock is somewhat fast or slow."""
 CLOCK_TOLERANCE_MS: Final = 2_000
-"""If a development node's time is this close to the local time, :func:`now_ms` uses it without
+"""If a development node's time is this close to the local time, the client uses it without
 verifying the genesis."""
 
 
@@ -80,11 +79,12 @@ def require_chain(pool: NodePool, transaction_chain_id: str) -> Steps[None]:
 
 
 def now(pool: NodePool) -> Steps[datetime]:
-    """Return :func:`now_ms` as a ``datetime``."""
-    return UNIX_EPOCH + timedelta(milliseconds=(yield from now_ms(pool)))
+    """Implement :meth:`mbi.Client.now`."""
+    status = yield from pool.get("/v1/status")
+    return UNIX_EPOCH + timedelta(milliseconds=(yield from _now_ms(pool, status)))
 
 
-def now_ms(pool: NodePool) -> Steps[int]:
+def _now_ms(pool: NodePool, status: Json) -> Steps[int]:
     """Return the local time, or the node's time on a development network, whose clock can be moved.
 
     The result determines when new transactions expire. By reporting a false time, a malicious node
@@ -92,7 +92,6 @@ def now_ms(pool: NodePool) -> Steps[int]:
     a development network is therefore verified if the two clocks differ: the genesis must have the
     flag ``dev``, and must hash to the chain id.
     """
-    status = yield from pool.get("/v1/status")
     local_ms = time.time_ns() // 1_000_000
     if not status["dev"]:
         return local_ms
@@ -118,11 +117,40 @@ def _verify_development_genesis(document: Json, expected_chain_id: str) -> None:
         )
 
 
-def expiry_ms(pool: NodePool) -> Steps[int]:
-    """Return the expiry time for a transaction that is signed now."""
-    parameters = yield from pool.get("/v1/parameters")
-    lifetime_ms = min(VALID_FOR_MS, int(parameters["validity_window_ms"]) // 2)
-    return (yield from now_ms(pool)) + lifetime_ms
+def expiry_ms(pool: NodePool, deadline: float) -> Steps[int]:
+    """Return the expiry time for a transaction that is signed now.
+
+    Until the monotonic time ``deadline``, this waits for a node that can take the transaction.
+    """
+    call = Call(path="/v1/status", deadline=deadline, needs_ready_node=True)
+    status = yield from pool.send(call)
+    lifetime_ms = min(VALID_FOR_MS, validity_window_ms(pool.nodes[0].base, status) // 2)
+    return (yield from _now_ms(pool, status)) + lifetime_ms
+
+
+def validity_window_ms(url: str, status: Json) -> int:
+    """Return the validity window in the status of the node at this URL.
+
+    Raises:
+        Unreachable: The node's release is too old to report it.
+        IntegrityViolation: The protocol does not allow the value.
+    """
+    if "validity_window_ms" not in status:
+        raise Unreachable(
+            f"node {url} runs an older release than this client; use a node that has been upgraded"
+        )
+    return _require_number(url, status, "validity_window_ms", VALIDITY_WINDOW_MS_MAX)
+
+
+def _require_number(url: str, record: Json, name: str, maximum: int) -> int:
+    """Return a number from a node. Without a limit, its text could fill the screen."""
+    value = record.get(name)
+    if type(value) is not int or not 0 <= value <= maximum:
+        raise IntegrityViolation(
+            f"node {url} reports {quote_input(value)} as {name}, which must be a "
+            f"number from 0 to {maximum}; use another node"
+        )
+    return value
 
 
 # --- Documents and lists --------------------------------------------------------------------------
@@ -193,19 +221,29 @@ def items(pool: NodePool, path: str, limit: int | None, query: Query) -> Steps[N
 # --- Amounts --------------------------------------------------------------------------------------
 
 
-def decimals(pool: NodePool, asset: str) -> Steps[int]:
-    """Return the decimal places of an asset, or raise :class:`UsageError` if it does not exist."""
+def find_decimals(pool: NodePool, asset: str) -> Steps[int | None]:
+    """Return the decimal places of an asset, or None if it does not exist."""
     if asset not in pool.decimals:
         document = None
-        with suppress(InvalidName):  # A malformed id could be a secret, so no node gets it.
+        # A malformed id could be a secret, or could select another route, so no node gets it.
+        with suppress(InvalidName):
             validate_asset_id(asset)
             document = yield from find(pool, f"/v1/assets/{asset}")
-        if document is None or document.get("asset", {}).get("id") != asset:
-            raise UsageError(
-                f"there is no asset {quote_input(asset)}; an asset id looks like issuer/MYR"
-            )
-        pool.decimals[asset] = document["asset"]["decimals"]
+        record = (document or {}).get("asset")
+        if not isinstance(record, dict) or record.get("id") != asset:
+            return None
+        pool.decimals[asset] = _require_number(pool.nodes[0].base, record, "decimals", DECIMALS_MAX)
     return pool.decimals[asset]
+
+
+def decimals(pool: NodePool, asset: str) -> Steps[int]:
+    """Return the decimal places of an asset, or raise :class:`UsageError` if it does not exist."""
+    places = yield from find_decimals(pool, asset)
+    if places is None:
+        raise UsageError(
+            f"there is no asset {quote_input(asset)}; an asset id looks like issuer/MYR"
+        )
+    return places
 
 
 def to_decimal(pool: NodePool, minor_units: str, asset: str) -> Steps[Decimal]:
@@ -248,26 +286,6 @@ def transaction(pool: NodePool, transaction_id: str) -> Steps[Json]:
         pool.avoid(pool.nodes[0])  # The first node in the order is the one that responded.
         document = yield from pool.get(path)
     return document
-
-
-def latest_transactions(pool: NodePool, address: str, ids: set[str]) -> Steps[dict[str, Json]]:
-    """Search an account's latest transactions for some ids, and return the matches by id.
-
-    One page of the account's history can replace a hundred requests for single transactions. On a
-    busy account, the first pages may have only newer transactions, so the search goes on until the
-    pages have cost the node as much as single requests for all ids would. The caller must request
-    the transactions that were not found one by one.
-    """
-    found: dict[str, Json] = {}
-    path = f"/v1/accounts/{address}/transactions"
-    cursor = None
-    for _ in range(len(ids) // _PAGE_MATCHES_MIN):
-        page = yield from pool.get(path, limit=PAGE_ITEMS_MAX, cursor=cursor)
-        found |= {item["id"]: item for item in page["items"] if item["id"] in ids}
-        cursor = page["next_cursor"]
-        if cursor is None or len(ids) - len(found) < _PAGE_MATCHES_MIN:
-            break
-    return found
 
 
 def may_be_pruned(document: Json) -> bool:
@@ -349,7 +367,7 @@ def used_key_outcome(pool: NodePool, attempt: Transaction) -> Steps[Json | None]
     key = attempt.idempotency_key
     if key is None:
         return None
-    entry = yield from find(pool, f"/v1/idempotency-keys/{attempt.sender}", key=key)
+    entry = yield from find(pool, KEYS_PATH + attempt.sender, key=key)
     if entry is None:
         return None
     original_id = entry["transaction_id"]

@@ -1,14 +1,20 @@
 """Tells a node's JSON documents from those of a proxy.
 
 A proxy can answer with any status and any JSON after it has passed a request on, and can strip the
-headers of a node's response. Only the document itself therefore shows who has answered.
+headers of a node's response. Only the document itself therefore shows who has answered. A proxy
+that caches can also repeat a node's answer to another request, so an answer must name its subject.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping, Sequence
 from http import HTTPStatus
 from typing import Any, Final
+
+from ledger.errors import Expired, InvalidSignature
+from ledger.idempotency import IdempotencyConflict
+from mbi.results import Json
 
 SERVER_ERROR_CODES: Final = (
     "halted",
@@ -20,6 +26,8 @@ SERVER_ERROR_CODES: Final = (
 )
 """The codes that a node sends with a 5xx status. A gateway may report its own outage in the same
 standard form as a node (RFC 9457)."""
+
+KEYS_PATH: Final = "/v1/idempotency-keys/"
 
 _TRANSACTION_ID: Final = re.compile(r"[0-9a-f]{64}")
 _TRANSACTION_PATH: Final = re.compile(r"/v1/transactions/[0-9a-f]{64}")
@@ -53,11 +61,11 @@ def is_nodes_error(method: str, path: str, status: int, document: Any) -> bool:
     return False
 
 
-def is_nodes_result(method: str, path: str, document: Any) -> bool:
+def is_nodes_result(method: str, path: str, query: Mapping[str, object], document: Any) -> bool:
     """Return whether the document of a successful response has the form that a node gives it.
 
-    This checks only the node's status and the routes that report the outcome of a transaction. Any
-    document passes for another route.
+    This checks only the node's status and the routes that report the outcome of a transaction or
+    the use of a key. Any document passes for another route.
     """
     match method, path:
         case "POST", "/v1/transactions":
@@ -70,8 +78,31 @@ def is_nodes_result(method: str, path: str, document: Any) -> bool:
         case "GET", "/v1/status":
             return _has_fields(document, "chain_id", "height", "ready")
         case "GET", _ if _TRANSACTION_PATH.fullmatch(path):
-            return _is_outcome(document)
+            return _is_outcome(document) and path.endswith(document["id"])
+        case "GET", _ if path.startswith(KEYS_PATH) and "key" in query:
+            subject = {"sender": path.removeprefix(KEYS_PATH), "idempotency_key": query["key"]}
+            return isinstance(document, dict) and subject.items() <= document.items()
     return document is not None
+
+
+def own_answers(ids: Sequence[str], items: Sequence[Json]) -> list[Json | None]:
+    """Return the item of a batch's response for each submitted id, or None if it has no answer."""
+    if len(items) != len(ids):
+        return [None] * len(ids)
+    pairs = list(zip(ids, items, strict=True))
+    if all(item.get("id") == id_ or _may_lack_id(item) for id_, item in pairs):
+        return list(items)
+    # The response may belong to another batch, so its rejections say nothing either.
+    return [item if item.get("id") == id_ else None for id_, item in pairs]
+
+
+def _may_lack_id(item: Json) -> bool:
+    """Return whether an item is a rejection in which a node cannot name the submitted id."""
+    if item["status"] != "rejected":
+        return False
+    if item.get("id") is None:  # The node has not decoded the transaction.
+        return item["code"] not in (Expired.code, IdempotencyConflict.code)
+    return bool(item["code"] == InvalidSignature.code)  # Another chain gives it another id.
 
 
 def _is_outcome(document: Any) -> bool:

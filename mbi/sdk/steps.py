@@ -9,7 +9,7 @@ A function that returns ``Steps[T]`` reads like a coroutine with ``yield from`` 
 
 from __future__ import annotations
 
-from collections.abc import Generator, Mapping
+from collections.abc import Callable, Generator, Hashable, Mapping, Sequence
 from http import HTTPStatus
 from typing import Any, Final, Protocol, TypeVar
 
@@ -26,6 +26,9 @@ STREAMED_TYPES: Final = (EVENT_STREAM, SNAPSHOT)
 
 RESPONSE_BYTES_MAX: Final = 64 * 1024 * 1024
 """Limit on the size of a response. A node's largest responses are blocks and the genesis."""
+
+Body = bytes | Callable[[], bytes] | None
+"""The body of a request, or a function that returns it at the moment when the request leaves."""
 
 
 class ResponseTooLarge(Exception):
@@ -51,12 +54,16 @@ class Exchange(Struct, frozen=True, kw_only=True):
     method: str
     url: str
     headers: Mapping[str, str]
-    body: bytes | None
+    body: Body
     timeout_s: float
     """The longest wait for the connection, and then for each piece of the response."""
 
     def __repr__(self) -> str:
         return f"Exchange({self.method} {self.url})"  # The headers may contain credentials.
+
+    def content(self) -> bytes | None:
+        """Return the bytes of the body. Call this once, just before sending."""
+        return self.body() if callable(self.body) else self.body
 
     def is_streamed(self, status: int, content_type: str) -> bool:
         """Return whether a response is the stream that this request asks for, if it does."""
@@ -102,5 +109,27 @@ class Emit(Struct, frozen=True):
     item: Any
 
 
-Step = Exchange | Read | Sleep | Emit
+class Gather(Struct, frozen=True):
+    """The step that runs independent generators. The asyncio client runs several at a time."""
+
+    generators: Sequence[Steps[None]]
+
+
+class Share(Struct, frozen=True):
+    """The step that runs a generator which only reads, and whose value is the step's result.
+
+    The asyncio client runs one generator for all calls that yield the same key at the same time.
+    """
+
+    key: Hashable
+    steps: Steps[Any]
+
+
+class Deliver(Struct, frozen=True):
+    """The step that puts a ``submissions.Parcel`` into a batch, and waits until it has left it."""
+
+    parcel: Any
+
+
+Step = Exchange | Read | Sleep | Emit | Gather | Share | Deliver
 Steps = Generator[Step, Any, T]

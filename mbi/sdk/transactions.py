@@ -7,20 +7,30 @@ import json
 import secrets
 from collections.abc import Iterable, Sequence
 from datetime import datetime
-from typing import Final, Self
+from typing import Any, Final, Self, cast
 
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from ledger.block import TRANSACTION_BYTES_MAX
 from ledger.errors import quote_input
 from ledger.json_codec import load_json, operation_to_json
 from ledger.operation import Operation
-from ledger.transaction import NO_SIGNATURE, decode_transaction, sign_transaction
+from ledger.registry import AnyOperation
+from ledger.transaction import (
+    NO_SIGNATURE,
+    TRANSACTION_VERSION,
+    body_preimage,
+    decode_transaction,
+    validate_memo,
+)
+from ledger.transaction import Transaction as LedgerTransaction
 from ledger.values import (
     SIGNATURE_BYTES,
     Digest,
+    Nonce,
     PublicKey,
     Signature,
+    TimeMs,
     encode,
     format_address,
     parse_address,
@@ -34,9 +44,9 @@ from mbi.sdk.pool import parse_chain_id
 from mbi.sdk.requests import Request, as_usage_error, to_time_ms
 from mbi.sdk.urls import plain_text
 
-FILE_BYTES_MAX: Final = 4 * TRANSACTION_BYTES_MAX
-"""Maximum size of a transaction's JSON file. Hex doubles the size of the binary encoding, and the
-rest is a margin."""
+FILE_BYTES_MAX: Final = 16 * TRANSACTION_BYTES_MAX
+"""Maximum size of a transaction's file. JSON and hex are larger than the binary encoding, and each
+operation may come with the terms of a settlement."""
 
 
 class Transaction:
@@ -117,20 +127,20 @@ class Transaction:
         with as_usage_error():
             if idempotency_key is not None:  # On the wire, an empty text would mean no key.
                 validate_idempotency_key(idempotency_key)
-            # `keys` is empty, so `sign_transaction` signs nothing. It lists the `cosigners` as the
-            # signers, and fills their signatures with zeros.
-            wire = sign_transaction(
-                chain_id=Digest(parse_chain_id(chain_id)),
+            validate_memo(memo)  # The decoder would reject it too, but less clearly.
+            ordered_keys = tuple(map(PublicKey, sorted(set(public_keys))))
+            body = LedgerTransaction(
+                version=TRANSACTION_VERSION,
                 sender=parse_address(sender),
-                nonce=secrets.randbits(64),
-                until_ms=until_ms,
-                operations=operations,
+                nonce=Nonce(secrets.randbits(64)),
+                until_ms=TimeMs(until_ms),
+                operations=cast("tuple[AnyOperation, ...]", tuple(operations)),
                 memo=memo,
-                keys=(),
-                cosigners=map(PublicKey, public_keys),
                 idempotency_key=idempotency_key or "",
+                signers=ordered_keys,
+                signatures=(NO_SIGNATURE,) * len(ordered_keys),
             )
-        return cls(wire, chain_id=chain_id)
+        return cls(encode(body), chain_id=chain_id)  # Decoding validates it.
 
     @classmethod
     def from_json(cls, text: str | bytes, *, chain_id: str) -> Self:
@@ -141,11 +151,7 @@ class Transaction:
         data = text.encode(errors="surrogatepass") if isinstance(text, str) else text
         with as_usage_error():
             document = load_json(data, FILE_BYTES_MAX)
-        try:
-            wire = bytes.fromhex(document["tx"])
-        except (KeyError, TypeError, ValueError) as error:
-            raise UsageError('expected a signed transaction of the form {"tx": "HEX"}') from error
-        return cls(wire, chain_id=chain_id)
+        return cls(signed_wire(document), chain_id=chain_id)
 
     def to_json(self) -> str:
         """Return the transaction as the JSON that ``mbi tx sign`` writes and the API accepts."""
@@ -170,6 +176,18 @@ class Transaction:
         signatures[index] = _require_signature(signer.sign(message_to_sign))
         wire = encode(replace(body, signatures=tuple(signatures)))
         return type(self)(wire, chain_id=self.chain_id)
+
+    def signed_anew(self, until_ms: int, signers: Iterable[Signer]) -> Self:
+        """Return another transaction for the same request, with a new nonce and all signatures.
+
+        Without an idempotency key, both transactions can take effect.
+        """
+        nonce = Nonce(secrets.randbits(64))
+        body = replace(self.decoded.transaction, nonce=nonce, until_ms=TimeMs(until_ms))
+        message = body_preimage(Digest(bytes.fromhex(self.chain_id)), astuple(body)[:-1])
+        by_key = {signer.public_key: _require_signature(signer.sign(message)) for signer in signers}
+        signatures = tuple(by_key[key] for key in body.signers)
+        return type(self)(encode(replace(body, signatures=signatures)), chain_id=self.chain_id)
 
     @property
     def id(self) -> str:
@@ -210,6 +228,14 @@ class Transaction:
 
     def __repr__(self) -> str:
         return f"Transaction(id={self.id}, sender={self.sender})"
+
+
+def signed_wire(document: Any) -> bytes:
+    """Return the transaction in the JSON of a signed file, or raise :class:`UsageError`."""
+    try:
+        return bytes.fromhex(document["tx"])
+    except (KeyError, TypeError, ValueError) as error:
+        raise UsageError('expected a signed transaction of the form {"tx": "HEX"}') from error
 
 
 def _require_signature(result: object) -> Signature:

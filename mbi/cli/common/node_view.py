@@ -17,7 +17,6 @@ from functools import cached_property
 
 from msgspec.structs import replace
 
-from ledger.errors import InvalidName, quote_input
 from ledger.instruments.assets import CreateAsset
 from ledger.instruments.settlements import (
     AffirmSettlement,
@@ -27,7 +26,7 @@ from ledger.instruments.settlements import (
 )
 from ledger.json_codec import parse_hex
 from ledger.operation import Operation
-from ledger.records import DECIMALS_MAX, VALIDITY_WINDOW_MS_MAX
+from ledger.records import VALIDITY_WINDOW_MS_MAX
 from ledger.transaction import Transaction
 from ledger.values import (
     DIGEST_BYTES,
@@ -35,11 +34,11 @@ from ledger.values import (
     Address,
     Digest,
     grouped_units_text,
-    validate_asset_id,
 )
-from mbi.errors import ApiProblem, IntegrityViolation, OperationFailed, Unreachable, UsageError
+from mbi.errors import ApiProblem, OperationFailed, Unreachable, UsageError
 from mbi.results import Json
-from mbi.sdk.client import Client
+from mbi.sdk import queries
+from mbi.sdk.client import Client, run_steps
 from mbi.sdk.pool import NOT_FOUND
 from mbi.sdk.requests import to_time_ms
 from mbi.sdk.settlements import Terms, verify_terms
@@ -63,6 +62,7 @@ class NodeView:
         self._stated_chain_id = chain_id
         self._stated_decimals = dict(stated_decimals)
         self._responses: dict[str, Json | None] = {}
+        self._decimals: dict[str, int | None] = {}
         self._terms: dict[Digest, Terms] = {}
 
     @cached_property
@@ -143,20 +143,9 @@ class NodeView:
 
         Offline, this is the highest value that the protocol allows.
         """
-        parameters = self.get("/v1/parameters")
-        if not parameters:
+        if self.status is None:
             return VALIDITY_WINDOW_MS_MAX
-        return self._require_number(parameters, "validity_window_ms", VALIDITY_WINDOW_MS_MAX)
-
-    def _require_number(self, record: Json, name: str, maximum: int) -> int:
-        """Return a number from the node. Without a limit, its text could fill the screen."""
-        value = record.get(name)
-        if type(value) is not int or not 0 <= value <= maximum:
-            raise IntegrityViolation(
-                f"node {self._client.url} reports {quote_input(value)} as {name}, which must be a "
-                f"number from 0 to {maximum}; use another node"
-            )
-        return value
+        return queries.validity_window_ms(self._client.url, self.status)
 
     def later_opening_ms(self, transaction: Transaction) -> int | None:
         """Return the time at which a transaction becomes valid, or None if that has passed."""
@@ -284,17 +273,9 @@ class NodeView:
 
     def _chain_decimals(self, asset: str) -> int | None:
         """Return the decimals that the node reports, or None if offline or the asset is unknown."""
-        # The id may come from an untrusted file and is put into the URL as it is, so a crafted id
-        # could reach another API route or, with "..", another asset.
-        try:
-            validate_asset_id(asset)
-        except InvalidName:
-            return None
-        response = self.get(f"/v1/assets/{asset}")
-        record = (response or {}).get("asset")
-        if isinstance(record, dict) and record["id"] == asset:
-            return self._require_number(record, "decimals", DECIMALS_MAX)
-        return None
+        if self.status is not None and asset not in self._decimals:
+            self._decimals[asset] = run_steps(self._client, queries.find_decimals, asset)
+        return self._decimals.get(asset)
 
 
 class OfflineView(NodeView):

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from mbi.cli.common.output import node_text
-from mbi.errors import ApiProblem, OutcomeUnknown
+from mbi.errors import ApiProblem, MbiError, OutcomeUnknown
 
 
 def unknown_outcome(subject: str, cause: Exception | str, advice: str) -> OutcomeUnknown:
@@ -25,6 +25,16 @@ def unknown_outcome(subject: str, cause: Exception | str, advice: str) -> Outcom
     if isinstance(cause, OutcomeUnknown) and cause.__cause__ is not None:
         cause = str(cause.__cause__)
     return OutcomeUnknown(f"the outcome of {subject} is unknown: {node_text(cause)}; {advice}")
+
+
+@contextmanager
+def brief_node_errors() -> Iterator[None]:
+    """Escape and cut the errors of requests that follow a summary. Any of them may quote a node."""
+    try:
+        yield
+    except MbiError as error:
+        error.args = (node_text(error),)
+        raise
 
 
 @contextmanager

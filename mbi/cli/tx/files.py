@@ -14,11 +14,10 @@ from __future__ import annotations
 import os
 import stat
 from pathlib import Path
-from typing import Annotated, BinaryIO, Final
+from typing import Annotated, BinaryIO
 
 from msgspec import Meta
 
-from ledger.block import TRANSACTION_BYTES_MAX
 from ledger.errors import LedgerError
 from ledger.json_codec import from_json, load_json, to_json
 from ledger.registry import AnyOperation
@@ -30,11 +29,8 @@ from mbi.cli.common.output import json_text, print_json
 from mbi.errors import OperationFailed, UsageError
 from mbi.results import Json
 from mbi.sdk.settlements import Terms
+from mbi.sdk.transactions import FILE_BYTES_MAX, signed_wire
 from node.home.files import create_file
-
-FILE_BYTES_MAX: Final = 16 * TRANSACTION_BYTES_MAX
-"""Maximum size of a transaction file. JSON and hex are larger than the binary encoding, and each
-operation may come with the terms of a settlement."""
 
 
 class UnsignedTransaction(Wire, frozen=True):
@@ -62,9 +58,9 @@ def load_file(session: Session, file: BinaryIO) -> UnsignedTransaction | bytes:
         document = load_json(file.read(FILE_BYTES_MAX + 1), FILE_BYTES_MAX)
         content: UnsignedTransaction | bytes
         if isinstance(document, dict) and "tx" in document:
-            content = bytes.fromhex(document.pop("tx"))
-            document.pop("id", None)
-            terms = from_json(_Attachments, document).terms
+            content = signed_wire(document)
+            attachments = {name: document[name] for name in document if name not in ("tx", "id")}
+            terms = from_json(_Attachments, attachments).terms
         else:
             content = from_json(UnsignedTransaction, document)
             terms = content.terms
@@ -72,7 +68,7 @@ def load_file(session: Session, file: BinaryIO) -> UnsignedTransaction | bytes:
                 validate_idempotency_key(content.idempotency_key)
         for operation in terms:
             validate_text_fields(operation)
-    except (LedgerError, TypeError, ValueError) as error:
+    except (LedgerError, UsageError) as error:
         raise UsageError(f"{file.name}: {error}") from error
     session.view.expect_terms(terms)
     return content

@@ -13,6 +13,10 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 from urllib.parse import urlsplit
 
+import msgpack
+
+from ledger.transaction import transaction_id
+from ledger.values import Digest
 from tests.cluster.waiting import DEADLINE_S
 
 BATCH = "/v1/transactions/batch"
@@ -41,6 +45,12 @@ class Incoming:
     @property
     def path(self) -> str:
         return self.target.partition("?")[0]
+
+    def ids(self) -> list[str]:
+        """Return the ids of the transactions in a batch."""
+        status = json.loads(Incoming(self.node_url, "/v1/status", {}, b"").forward().body)
+        chain_id = Digest(bytes.fromhex(status["chain_id"]))
+        return [transaction_id(chain_id, wire).hex() for wire in msgpack.unpackb(self.body)]
 
     def forward(self) -> Reply:
         """Pass the request to the node. An event stream is cut in the middle of a message."""
@@ -135,6 +145,25 @@ def proxy_for(node_url: str, tls: ssl.SSLContext | None = None) -> Iterator[Prox
 
 def lose_response(request: Incoming) -> None:
     request.forward()
+
+
+def reporting(**fields: object) -> Rule:
+    """Return a rule that passes a batch on, and replaces fields of each of its outcomes."""
+    return lambda request: request.forward().edited(
+        lambda document: [item.update(fields) for item in document["items"]]
+    )
+
+
+def refusing(code: str | None, **fields: object) -> Rule:
+    """Return a rule that answers a batch as a node would, without passing it on."""
+    item = {"status": "rejected", "code": code, "detail": "sent by the test", "retry_after_s": None}
+
+    def rule(request: Incoming) -> Reply:
+        items = [{"id": id_, **item, **fields} for id_ in request.ids()]
+        body = json.dumps({"items": items}).encode()
+        return Reply(200, body, {"Content-Type": "application/json"})
+
+    return rule
 
 
 def problem(status: int, code: str, **headers: str) -> Reply:

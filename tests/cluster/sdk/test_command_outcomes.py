@@ -4,33 +4,29 @@ from __future__ import annotations
 
 import json
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import pytest
 
 from mbi.testing import Devnet
-from node.http.problems import problem_kinds
-from tests.cluster.sdk.conftest import MYR
-from tests.cluster.sdk.proxy import Incoming, Proxy, Reply, Rule, lose_response, problem
+from tests.cluster.sdk.conftest import MYR, new_key
+from tests.cluster.sdk.proxy import (
+    BATCH,
+    Incoming,
+    Proxy,
+    Reply,
+    Rule,
+    lose_response,
+    problem,
+    refusing,
+    reporting,
+)
 from tests.unit.mbi.commands import mbi as command
 
 pytestmark = pytest.mark.usefixtures("terminal")
 
-SINGLE = "/v1/transactions"
 UNKNOWN = "^the outcome of transaction ID is unknown: "
 ADVICE = "; the transaction may have succeeded, .* only if .*: .*mbi tx wait ID$"
-
-
-def reporting(**fields: object) -> Rule:
-    """Pass a submission on, and replace fields of its outcome."""
-    return lambda request: request.forward().edited(
-        lambda document: document.get("items", [document])[0].update(fields)
-    )
-
-
-def refusing(code: str) -> Rule:
-    """Answer a submission as a node that does not accept it."""
-    return lambda _: problem(problem_kinds()[code].status, code)
 
 
 @dataclass
@@ -42,7 +38,7 @@ class Scenario:
     reason: str | None = None
     rule: Rule = Incoming.forward
     """Answers the submissions."""
-    options: str = "--wait"
+    options: str = ""
     payer: str = "alice"
     amount: int = 1
     paid: int = 0
@@ -50,7 +46,7 @@ class Scenario:
 
 SCENARIOS = {
     "success": Scenario(0, "finalized", paid=1),
-    "no wait": Scenario(0, "pending", options="", paid=1),
+    "no wait": Scenario(0, "pending", options="--no-wait", paid=1),
     "failure": Scenario(
         1,
         r"^transaction ID failed: insufficient_balance: .*; operation 1 of 1 \(transfer\) failed",
@@ -74,17 +70,23 @@ SCENARIOS = {
         paid=1,
     ),
     "quota": Scenario(
-        3, "^sender_quota: ", "api_problem", "sender_quota", refusing("sender_quota")
+        3,
+        "^sender_quota: ",
+        "api_problem",
+        "sender_quota",
+        refusing("sender_quota", retry_after_s=1),
     ),
     "full mempool": Scenario(
-        3, "is not ready: sent by", "not_ready", rule=refusing("mempool_full")
+        3, "is not ready: sent by", "not_ready", rule=refusing("mempool_full", retry_after_s=1)
     ),
-    "node is behind": Scenario(3, "is not ready: sent by", "not_ready", rule=refusing("not_ready")),
+    "node is behind": Scenario(
+        3, "is not ready: sent by", "not_ready", rule=refusing("not_ready", retry_after_s=1)
+    ),
     "pruned": Scenario(
         4,
         f"{UNKNOWN}pruned: .*mbi tx wait ID --node ARCHIVE_URL$",
         "outcome_unknown",
-        rule=refusing("pruned"),
+        rule=refusing("pruned", status="unknown"),
     ),
     "lost response": Scenario(
         4,
@@ -113,12 +115,19 @@ SCENARIOS = {
         "rate_limited",
         lambda _: problem(429, "rate_limited", **{"Retry-After": "600"}),
     ),
+    "answer about another transaction": Scenario(
+        4,
+        f"{UNKNOWN}.*not about the submitted.*{ADVICE}",
+        "outcome_unknown",
+        rule=reporting(id="ab" * 32),
+        paid=1,
+    ),
     "stays pending": Scenario(
         4,
         rf"{UNKNOWN}its status is pending after 1 s \(no quorum\){ADVICE}",
         "outcome_unknown",
         rule=reporting(status="pending", detail="no quorum", height=None),
-        options="--wait --timeout 1",
+        options="--timeout 1",
         paid=1,
     ),
 }
@@ -126,7 +135,7 @@ SCENARIOS = {
 
 @pytest.mark.parametrize("scenario", SCENARIOS.values(), ids=list(SCENARIOS))
 def test_outcome(net: Devnet, proxy: Proxy, payee: str, scenario: Scenario) -> None:
-    proxy.always(SINGLE, scenario.rule)
+    proxy.always(BATCH, scenario.rule)
     command("keys new stranger --unencrypted --key-dir own")
     payment = f"--from {scenario.payer} --to {payee} --asset {MYR} --amount {scenario.amount}"
     _, out, err = command(f"tx send {payment} {scenario.options} --json", scenario.exit_code)
@@ -137,7 +146,31 @@ def test_outcome(net: Devnet, proxy: Proxy, payee: str, scenario: Scenario) -> N
     assert re.search(scenario.message, error.get("detail") or result["status"])
     assert (error.get("code"), error.get("reason")) == (scenario.code, scenario.reason)
     assert (error.get("transaction_id") or result["id"]) == "ID"
-    assert len(set(proxy.bodies(SINGLE))) == 1
+    assert len(set(proxy.bodies(BATCH))) == 1
     if scenario.paid:
         net.client.wait(id_)
     assert net.client.balance(payee, MYR) == scenario.paid
+
+
+@pytest.mark.parametrize("status", ["pending", "unknown"])
+def test_forgotten_transaction_is_submitted_again(
+    net: Devnet, proxy: Proxy, payee: str, status: str
+) -> None:
+    proxy.once(BATCH, refusing(None, status=status))
+    command(f"tx send --from alice --to {payee} --asset {MYR} --amount 1")
+    first, *others = proxy.bodies(BATCH)
+    assert set(others) == {first}
+    assert net.client.balance(payee, MYR) == 1
+
+
+def test_cached_lookup_of_another_key_is_not_taken_for_a_replay(
+    net: Devnet, proxy: Proxy, payee: str
+) -> None:
+    payment = f"tx send --from alice --to {payee} --asset {MYR} --amount 1 --idempotency-key"
+    key = new_key()
+    command(f"{payment} {key}")
+    proxy.always(
+        "/v1/idempotency-keys/", lambda it: replace(it, target=f"{it.path}?key={key}").forward()
+    )
+    assert "proxy" in command(f"{payment} {new_key()}", 3).err
+    assert net.client.balance(payee, MYR) == 1

@@ -13,9 +13,16 @@ from itertools import repeat
 from typing import Any
 from urllib.parse import parse_qsl, unquote
 
+import msgpack
+
+from ledger.transaction import transaction_id
+from ledger.values import Digest
+
 CHAIN_ID = "11" * 32
 ID = "ab" * 32
-SUBMIT = "/v1/transactions"
+SUBMIT = "/v1/transactions/batch"
+"""Its document is the outcome that each submitted transaction gets."""
+LOOKUP = f"/v1/transactions/{ID}"
 SIMULATE = "/v1/transactions/simulate"
 
 
@@ -52,6 +59,7 @@ class FakeNode:
         self.status = {"chain_id": CHAIN_ID, "height": height, "ready": True, "reason": None}
         self.status |= {"network": "test", "dev": False, "now_ms": time.time_ns() // 1_000_000}
         self.status["time_ms"] = self.status["first_time_ms"] = self.status["now_ms"]
+        self.status["validity_window_ms"] = 600_000
         self.first_heights: Iterator[int] = repeat(0)
         """The ``first_height`` of each further page of a list."""
         self.documents: dict[str, Any] = {
@@ -59,8 +67,8 @@ class FakeNode:
             "/v1/status": self.status,
             "/v1/peers": {"items": []},
             "/v1/assets/issuer/MYR": {"asset": {"id": "issuer/MYR", "decimals": 2}},
-            SUBMIT: {"id": ID, "status": "pending"},
-            f"{SUBMIT}/{ID}": {"id": ID, "status": "pending"},
+            SUBMIT: {"status": "finalized", "height": 4},
+            LOOKUP: {"id": ID, "status": "pending"},
             SIMULATE: {"would_succeed": True, "code": "ok", "detail": None, "changes": []},
         }
         """Responses by path. A list is paginated, and bytes are sent as the raw HTTP response."""
@@ -72,16 +80,20 @@ class FakeNode:
             {"epoch": int(epoch), "hash": text} for epoch, text in pairs
         ]
 
+    def _outcome(self, wire: bytes) -> dict[str, Any]:
+        own_id = transaction_id(Digest(bytes.fromhex(str(self.status["chain_id"]))), wire).hex()
+        return {"id": own_id, "code": None, "detail": None, "retry_after_s": None, "events": []}
+
     def respond(self, target: str, body: bytes) -> bytes:
         path, _, query = target.partition("?")
+        bodies = msgpack.unpackb(body) if path == SUBMIT else [body]
         if body:
-            is_transaction = path == SUBMIT  # A transaction is recorded as its wire bytes.
-            self.posted[path].append(
-                bytes.fromhex(json.loads(body)["tx"]) if is_transaction else body
-            )
+            self.posted[path] += bodies  # A transaction is recorded as its wire bytes.
         document = self.documents.get(unquote(path), problem(404, "not_found"))
         if isinstance(document, bytes):
             return document
+        if path == SUBMIT:
+            document = {"items": [self._outcome(wire) | document for wire in bodies]}
         if isinstance(document, list):
             parameters = dict(parse_qsl(query))
             start = int(parameters.get("cursor", 0))

@@ -14,6 +14,7 @@ from node.http.problems import problem_kinds
 from tests.unit.mbi.commands import mbi, mbi_json
 from tests.unit.mbi.fake_node import (
     ID,
+    LOOKUP,
     NO_RESPONSE,
     NOT_READY,
     SIMULATE,
@@ -67,7 +68,6 @@ INVALID_PARAMETER = {"type": "/problems/invalid_parameter", "code": "invalid_par
         (SUBMIT, html(401), SEND, ExitCode.UNREACHABLE, "check the credentials"),
         (SUBMIT, html(407), SEND, ExitCode.UNREACHABLE, "not a node"),
         ("/v1/status", html(404), SEND, ExitCode.UNREACHABLE, "not a node"),
-        (f"{SUBMIT}/{ID}", NO_RESPONSE, f"{SEND} --wait", ExitCode.UNKNOWN, "mbi tx wait "),
     ],
 )
 def test_failed_request_has_the_matching_exit_code(
@@ -119,8 +119,7 @@ def test_nodes_rejection_is_recognized_without_its_headers(node: FakeNode) -> No
 @pytest.mark.parametrize(
     ("path", "command", "exit_code"),
     [
-        (f"{SUBMIT}/{ID}", f"{SEND} --wait", ExitCode.UNKNOWN),
-        (f"{SUBMIT}/{ID}", f"tx wait {ID}", ExitCode.UNREACHABLE),
+        (LOOKUP, f"tx wait {ID}", ExitCode.UNREACHABLE),
         ("/dev/faucet", "account new mary", ExitCode.UNKNOWN),
         ("/readyz", "wait --timeout 0.1", ExitCode.UNREACHABLE),
         ("/v1/status", STATUS, ExitCode.UNREACHABLE),
@@ -137,6 +136,14 @@ def test_gateways_json_is_not_taken_for_a_nodes_result(
     mbi(command, exit_code)
 
 
+@pytest.mark.parametrize("command", ["wait", "status"])
+def test_outcome_of_another_transaction_is_no_answer_to_a_lookup(
+    node: FakeNode, command: str
+) -> None:
+    node.documents[LOOKUP] = {"id": "cd" * 32, "status": "finalized"}
+    assert "proxy" in mbi(f"tx {command} {ID}", ExitCode.UNREACHABLE).err
+
+
 @pytest.mark.parametrize(
     ("document", "is_ready", "advice"),
     [
@@ -151,7 +158,7 @@ def test_gateways_json_is_not_taken_for_a_nodes_result(
 def test_advice_after_a_wait_ends(
     node: FakeNode, document: dict[str, object], is_ready: bool, advice: str
 ) -> None:
-    node.documents[f"{SUBMIT}/{ID}"] = document | {"id": ID, "first_time_ms": 10**12}
+    node.documents[LOOKUP] = document | {"id": ID, "first_time_ms": 10**12}
     node.status["ready"] = is_ready
     error = mbi_json(f"tx wait {ID} --timeout 0.01", ExitCode.UNKNOWN)["error"]
     assert advice in error["detail"]

@@ -21,12 +21,14 @@ from mbi.cli.common.base import Session
 from mbi.cli.common.confirm import Preview
 from mbi.cli.common.output import INDENTATION_MAX, Output, escape_text, node_text, quote_name
 from mbi.cli.tx.files import UnsignedTransaction
-from mbi.cli.tx.sending import prepare, signed_by, submit_signed
+from mbi.cli.tx.signing import prepare, signed_by
+from mbi.cli.tx.submitting import submit_signed
 from mbi.errors import ApiProblem, command_line
+from mbi.sdk.batch import Batch
 from mbi.sdk.client import Client
 from tests.support.genesis import make_key
 from tests.unit.mbi.commands import mbi, mbi_error, mbi_json
-from tests.unit.mbi.fake_node import ID, SIMULATE, SUBMIT, FakeNode, problem
+from tests.unit.mbi.fake_node import ID, LOOKUP, SIMULATE, SUBMIT, FakeNode, problem
 
 pytestmark = pytest.mark.usefixtures("keys", "node")
 
@@ -274,7 +276,7 @@ def test_a_node_cannot_erase_the_advice_after_a_lost_response(node: FakeNode) ->
 def test_a_node_cannot_erase_the_advice_after_a_wait(node: FakeNode, status: str) -> None:
     node.status |= {"ready": False, "reason": "pin-value="}
     history = {"first_height": 0, "first_time_ms": 0}
-    node.documents[f"{SUBMIT}/{ID}"] |= {"status": status, "detail": "pin-value=", **history}
+    node.documents[LOOKUP] |= {"status": status, "detail": "pin-value=", **history}
     advice = "it may still succeed" if status == "pending" else "only the old chain knows"
     assert advice in mbi(f"tx wait {ID} --timeout 0.01", 4).err
 
@@ -291,24 +293,26 @@ def test_an_error_in_the_check_of_a_claim_is_cut(node: FakeNode) -> None:
     assert len(str(caught.value)) == 512
 
 
-@pytest.mark.parametrize(("method", "exit_code"), [("post", 2), ("wait", 4)])
+@pytest.mark.parametrize(("submissions", "exit_code"), [(0, 2), (1, 4)])
 def test_a_node_that_changes_its_chain_after_the_summary_is_cut(
-    node: FakeNode, monkeypatch: pytest.MonkeyPatch, method: str, exit_code: int
+    node: FakeNode, monkeypatch: pytest.MonkeyPatch, submissions: int, exit_code: int
 ) -> None:
     client = Client(node.url, chain_id=str(node.status["chain_id"]), retry=False)
-    request = getattr(client, method)
+    post = Batch._post  # noqa: SLF001 - the chain changes just before this
 
-    def change_chain_first(*arguments: Any, **options: Any) -> Any:
-        node.status["chain_id"] = FLOODS[1]
-        return request(*arguments, **options)
+    def change_chain_first(batch: Batch) -> Any:
+        if len(node.posted[SUBMIT]) == submissions:
+            node.status["chain_id"] = FLOODS[1]
+        return post(batch)
 
-    monkeypatch.setattr(client, method, change_chain_first)
+    monkeypatch.setattr(Batch, "_post", change_chain_first)
     monkeypatch.setattr(Session, "client", lambda _: client)
     monkeypatch.setattr("mbi.sdk.pool.CHECK_INTERVAL_S", 0)
+    monkeypatch.setattr("mbi.sdk.batch.RESUBMIT_INTERVAL_S", 0)
     node.documents[SUBMIT] |= {"status": "pending"}
-    shown = mbi(f"tx op {TRANSFER} --from alice --wait", exit_code).err
+    shown = mbi(f"tx op {TRANSFER} --from alice", exit_code).err
     assert GIVES in last_screen(shown)
-    assert ("may have succeeded" in shown) == (method == "wait")
+    assert ("may have succeeded" in shown) == bool(submissions)
 
 
 def test_the_reason_for_a_failed_simulation_is_cut(node: FakeNode) -> None:
@@ -328,7 +332,7 @@ def test_a_traceback_escapes_a_nodes_text(node: FakeNode) -> None:
 
 def test_a_nodes_text_about_the_original_of_a_duplicate_is_cut(node: FakeNode) -> None:
     node.documents[SUBMIT] |= {"status": "duplicate", "original_id": ID}
-    node.documents[f"{SUBMIT}/{ID}"] = {"id": FLOODS[0]}
+    node.documents[LOOKUP] = {"id": FLOODS[0]}
     alice = mbi_json("keys show alice")
     account = {"account": {"keys": [{"public_key": alice["public_key"]}]}}
     for response in (account, problem(400, "invalid", FLOODS[1])):
@@ -339,7 +343,7 @@ def test_a_nodes_text_about_the_original_of_a_duplicate_is_cut(node: FakeNode) -
 
 def test_an_error_in_looking_up_the_original_is_cut(node: FakeNode) -> None:
     node.documents[SUBMIT] |= {"status": "duplicate", "original_id": ID}
-    node.documents[f"{SUBMIT}/{ID}"] = problem(400, "invalid", FLOODS[1])
+    node.documents[LOOKUP] = problem(400, "invalid", FLOODS[1])
     alice = mbi_json("keys show alice")
     account = {"account": {"keys": [{"public_key": alice["public_key"]}]}}
     node.documents[f"/v1/accounts/{alice['address']}"] = account
@@ -374,10 +378,10 @@ def test_a_nodes_text_is_cut_only_above_512_characters() -> None:
     [
         ("/v1/assets/issuer/MYR", {"asset": {"id": "issuer/MYR", "decimals": 9000}}),
         ("/v1/assets/issuer/MYR", {"asset": {"id": "issuer/MYR", "decimals": -2}}),
-        ("/v1/parameters", {"validity_window_ms": -(10**300)}),
+        ("/v1/status", {"validity_window_ms": -(10**300)}),
     ],
 )
 def test_a_node_cannot_stretch_a_number(node: FakeNode, path: str, document: Any) -> None:
     mbi(f"tx build {TRANSFER} --out draft.json")
-    node.documents[path] = document
+    node.documents[path] |= document
     assert "use another node" in mbi_error(SIGN, 5)

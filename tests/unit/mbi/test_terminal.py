@@ -119,7 +119,7 @@ def test_a_terminal_that_cannot_be_locked_still_asks() -> None:
 
 def test_a_redirected_preview_takes_no_turn() -> None:
     with closing(Terminal(f"{MBI} tx op {BURN} 7 --from alice 2>log")) as terminal:
-        assert "<lock>" not in terminal.read_until("pending")
+        assert "<lock>" not in terminal.read_until("finalized")
 
 
 def test_every_preview_of_a_transaction_takes_a_turn() -> None:

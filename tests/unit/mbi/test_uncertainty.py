@@ -17,6 +17,7 @@ from mbi import Client, Key, OutcomeUnknown, Unreachable, cli
 from tests.unit.mbi.commands import mbi, mbi_error, mbi_json
 from tests.unit.mbi.fake_node import (
     ID,
+    LOOKUP,
     NO_RESPONSE,
     NOT_READY,
     SUBMIT,
@@ -29,7 +30,6 @@ pytestmark = pytest.mark.usefixtures("keys", "node")
 
 TRANSFER = "transfer --to alice --asset issuer/MYR --amount 1"
 SEND = f"tx op {TRANSFER} --from alice"
-LOOKUP = f"{SUBMIT}/{ID}"
 INVITATION = re.compile("try again|increase the timeout|is safe")
 ONLY_IF_FAILED = "only if the following command shows that the transaction failed or expired"
 FILE_IS_SAFE = "submitting the same signed file again is safe"
@@ -83,8 +83,7 @@ def test_timeout_suggests_no_second_attempt() -> None:
 
 
 def test_sdk_says_how_to_find_the_outcome(node: FakeNode, keys: Path) -> None:
-    node.documents["/v1/parameters"] = {"validity_window_ms": 600_000}
-    node.documents[f"{SUBMIT}/batch"] = NO_RESPONSE
+    node.documents[SUBMIT] = NO_RESPONSE
     alice = Key.load(keys / "alice.pem")
     with Client(node.url, retry=False) as client, pytest.raises(OutcomeUnknown) as caught:
         client.account(alice).pay(alice.address, "1.00", "issuer/MYR")
@@ -93,20 +92,20 @@ def test_sdk_says_how_to_find_the_outcome(node: FakeNode, keys: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("path", "response", "cause"),
+    ("response", "cause"),
     [
-        (SUBMIT, NO_RESPONSE, "closed the connection"),
-        (SUBMIT, problem(500, "internal_error"), "internal_error"),
-        (SUBMIT, problem(410, "pruned"), "pruned"),
-        (LOOKUP, NO_RESPONSE, "closed the connection"),
-        (LOOKUP, {"id": ID, "status": "pending"}, "its status is pending after"),
+        (NO_RESPONSE, "closed the connection"),
+        (problem(500, "internal_error"), "internal_error"),
+        ({"status": "unknown", "code": "pruned"}, "pruned"),
+        ({"id": ID, "status": "finalized"}, "not about the submitted transaction"),
+        ({"status": "pending"}, "its status is pending after"),
     ],
-    ids=["lost", "internal error", "pruned", "lost while waiting", "pending"],
+    ids=["lost", "internal error", "pruned", "another id", "pending"],
 )
 def test_error_has_the_subject_then_the_cause_and_then_the_advice(
-    node: FakeNode, path: str, response: object, cause: str
+    node: FakeNode, response: object, cause: str
 ) -> None:
-    node.documents[path] = response
+    node.documents[SUBMIT] = response
     detail = unknown_outcome(f"{SEND} --wait --timeout 0.01")
     command = r"mbi tx wait [0-9a-f]{64}( --node ARCHIVE_URL)?"
     assert re.search(f"{cause}.*{ONLY_IF_FAILED}: .*{command}$", detail)
@@ -180,7 +179,7 @@ def test_rate_limited_repeat_is_not_taken_for_a_failed_payment(node: FakeNode, c
         assert (error["exit_code"], error["code"], error["reason"]) == (3, "api_problem", code)
 
 
-@pytest.mark.parametrize("line", [f"tx wait {ID}", f"tx status {ID}", f"{SEND} --wait"])
+@pytest.mark.parametrize("line", [f"tx wait {ID}", f"tx status {ID}"])
 def test_rate_limited_lookup_leaves_the_outcome_unknown(node: FakeNode, line: str) -> None:
     node.documents[LOOKUP] = too_many_requests("rate_limited")
     assert "rate_limited" in unknown_outcome(line)
@@ -265,8 +264,8 @@ def test_node_cannot_put_its_text_into_the_command_for_the_original(node: FakeNo
 @pytest.mark.parametrize(
     ("line", "status"),
     [
-        (SEND, "pending"),
-        (f"{SEND} --wait", "finalized"),
+        (f"{SEND} --no-wait", "pending"),
+        (SEND, "finalized"),
         (f"tx wait {ID}", "finalized"),
         (f"tx status {ID}", "finalized"),
         (f"tx status {ID}", "pending"),
@@ -275,7 +274,7 @@ def test_node_cannot_put_its_text_into_the_command_for_the_original(node: FakeNo
 def test_unwritten_success_exits_with_4(
     node: FakeNode, line: str, status: str, option: str
 ) -> None:
-    node.documents[LOOKUP]["status"] = status
+    node.documents[LOOKUP]["status"] = node.documents[SUBMIT]["status"] = status
     error = run_without_stdout(f"{line} {option}", 4)
     assert re.search(r"transaction (\w{64}) .*could not be written.*mbi tx wait \1$", error)
 
@@ -302,5 +301,6 @@ def test_unwritten_progress_exits_with_4(node: FakeNode, line: str) -> None:
 @pytest.mark.parametrize("option", ["", "--json"])
 @pytest.mark.parametrize("line", [f"{SEND} --wait", f"tx wait {ID}", f"tx status {ID}"])
 def test_unwritten_failure_still_exits_with_1(node: FakeNode, line: str, option: str) -> None:
-    node.documents[LOOKUP] |= {"status": "expired", "code": "expired"}
+    for path in (LOOKUP, SUBMIT):
+        node.documents[path] |= {"status": "expired", "code": "expired"}
     run_without_stdout(f"{line} {option}", 1)

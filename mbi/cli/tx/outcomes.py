@@ -1,0 +1,237 @@
+"""Prints the outcome of a transaction, and advises the user if it is not known."""
+
+from __future__ import annotations
+
+import contextlib
+import secrets
+from typing import Final
+
+from msgspec.structs import replace
+
+from ledger.records import VALIDITY_WINDOW_MS_MAX
+from ledger.transaction import DecodedTransaction, decode_transaction
+from ledger.values import TIME_MS_MAX, Nonce, TimeMs, encode, format_address, time_text
+from mbi.cli.common.attribution import has_given_up_key
+from mbi.cli.common.base import Session, path_segment
+from mbi.cli.common.effects import created_ids, request_simulation
+from mbi.cli.common.output import node_text
+from mbi.cli.common.uncertainty import brief_node_errors, reporting_outcome
+from mbi.errors import DuplicateTransaction, MbiError, OperationFailed
+from mbi.results import Json
+from mbi.sdk.queries import may_be_pruned, validate_transaction_id
+
+WAIT_TIMEOUT_S: Final = 30.0
+"""Default time to wait for a transaction to be finalized."""
+
+
+@brief_node_errors()
+def look_up(session: Session, transaction_id: str) -> Json:
+    """Return the node's document of a transaction, whose ``status`` may be ``unknown``."""
+    return dict(session.client().get(f"/v1/transactions/{path_segment(transaction_id)}"))
+
+
+def wait_for_outcome(session: Session, transaction_id: str) -> Json:
+    """Return a transaction's document once its status is final, and explain a delay to the user.
+
+    Raises:
+        OutcomeUnknown: The timeout has passed.
+    """
+    return session.client().wait(
+        transaction_id,
+        timeout=session.wait_timeout_s(WAIT_TIMEOUT_S),
+        on_delay=lambda reason: report_delay(session, reason),
+    )
+
+
+def report_delay(session: Session, reason: str) -> None:
+    """Tell the user a node's reason why a transaction is not final yet."""
+    session.output.note(f"not final yet: {node_text(reason)}", "yellow")
+
+
+# --- Known outcomes -------------------------------------------------------------------------------
+
+
+def print_outcome(
+    session: Session,
+    outcome: Json,
+    sent: DecodedTransaction | None = None,
+    *,
+    replayed: bool = False,
+) -> None:
+    """Print a transaction's status, or raise :class:`OperationFailed` if it did not succeed.
+
+    Args:
+        session: The command's session.
+        outcome: The node's JSON document of the transaction.
+        sent: The transaction or its repeat, if the command has it. ``outcome`` lacks the operations
+            if it is the response to a submission, or if the node does not have the block.
+        replayed: Whether the transaction is the original of a request that this command repeated.
+    """
+    summary = f"transaction {node_text(outcome['id'])} {outcome['status']}"
+    if outcome["status"] == "duplicate":
+        if sent is not None and not sent.transaction.operations:
+            session.output.note("its idempotency key was given up earlier, and nothing was paid")
+        raise DuplicateTransaction(outcome["id"], node_text(outcome["original_id"]))
+    code = outcome.get("code") or ""
+    if outcome["status"] == "failed":
+        raise OperationFailed(f"{summary}: {_explain_failure(session, outcome)}", reason=code)
+    if outcome["status"] in ("rejected", "expired"):
+        explanation = node_text(f"{code}: {outcome.get('detail')}")
+        raise OperationFailed(f"{summary}: {explanation}", reason=code)
+    if outcome.get("height") is not None:
+        summary += f" in block {node_text(outcome['height'])}"
+    if sent is None:
+        created = []
+        is_given_up = has_given_up_key(outcome)
+    else:
+        created = _created(sent)
+        is_given_up = has_given_up_key(outcome | {"operations": list(sent.transaction.operations)})
+    if is_given_up:
+        summary += "; its idempotency key is given up, and nothing was paid"
+    elif replayed:
+        summary += "; it carried out this request earlier, so nothing more was done"
+    findings = {"created": created, "replayed": replayed, "is_given_up": is_given_up}
+    session.output.result(outcome | findings, summary)
+    for item in created:
+        session.output.text(f"{item['kind']} {item['id']}")
+    note_if_pending(session, outcome)
+
+
+def print_replay(session: Session, original_id: str, repeat: DecodedTransaction) -> None:
+    """Print the outcome of the transaction that ``repeat`` is a duplicate of.
+
+    Raises:
+        DuplicateTransaction: The signers do not belong to the sender. The user may be a payee who
+            was handed the draft of an old payment, and must not take it for a new one.
+        OutcomeUnknown: The node refused a lookup, or the outcome could not be printed.
+    """
+    validate_transaction_id(original_id)  # It is the node's text, and goes into a command.
+    lookup = session.command_line("tx", "wait", original_id)
+    advice = repeat_advice(repeat, lookup, has_signed_file=False)
+    with reporting_outcome(f"transaction {original_id}", advice):
+        address = format_address(repeat.transaction.sender)
+        with brief_node_errors():
+            sender = session.client().get(f"/v1/accounts/{address}")
+        senders_keys = {bytes.fromhex(key["public_key"]) for key in sender["account"]["keys"]}
+        if senders_keys.isdisjoint(repeat.transaction.signers):
+            raise DuplicateTransaction(repeat.id.hex(), original_id)
+        session.transaction_id = original_id
+        # The original has succeeded, even if the node has pruned its block and no longer knows it.
+        outcome = {**look_up(session, original_id), "status": "finalized"}
+        print_outcome(session, outcome, repeat, replayed=True)
+
+
+def _created(decoded: DecodedTransaction) -> list[Json]:
+    """Return the ``kind`` and ``id`` of each account or settlement that a transaction creates."""
+    created = []
+    for operation in decoded.transaction.operations:
+        ids = created_ids(operation, decoded.transaction.sender)
+        created += [{"kind": kind, "id": text} for kind, text in ids.items()]
+    return created
+
+
+def note_if_pending(session: Session, outcome: Json) -> None:
+    """Keep the user from taking a pending transaction for one that has succeeded."""
+    if outcome["status"] == "pending":
+        wait = session.command_line("tx", "wait", node_text(outcome["id"]))
+        session.output.note(
+            f"the transaction is not final and can still fail; wait for its outcome with: {wait}",
+            "yellow",
+        )
+
+
+def _explain_failure(session: Session, outcome: Json) -> str:
+    """Name the failed operation and its accounts, and the reason if it can be reproduced."""
+    code = outcome.get("code")
+    status_command = session.command_line("tx", "status", node_text(outcome["id"]))
+    explanation = f"{node_text(code)}: see the receipt with: {status_command}"
+    with contextlib.suppress(MbiError):
+        receipt = look_up(session, outcome["id"])
+        if receipt["status"] != "failed":  # A proxy may have chosen a node that is behind.
+            return explanation
+        explanation = node_text(f"{code}: {receipt['detail']}")
+        if receipt["original_id"]:
+            return explanation  # The detail of a conflict is complete.
+        # The chain stores only the error code and the failed operation, not the reason. Simulating
+        # an unexpired copy with a fresh nonce usually fails in the same way, and gives a reason.
+        chain_id = session.view.chain_id
+        transaction = decode_transaction(chain_id, bytes.fromhex(receipt["wire"])).transaction
+        nonce = Nonce(secrets.randbits(64))
+        repetition = encode(replace(transaction, nonce=nonce, until_ms=TimeMs(TIME_MS_MAX)))
+        simulation = request_simulation(session, decode_transaction(chain_id, repetition))
+        original_failure = (code, receipt["operation_index"])
+        if (simulation["code"], simulation["operation_index"]) == original_failure:
+            explanation = node_text(f"{code}: {simulation['detail']}; {receipt['detail']}")
+    return explanation
+
+
+# --- Unknown outcomes -----------------------------------------------------------------------------
+
+
+def repeat_advice(decoded: DecodedTransaction, lookup: str, *, has_signed_file: bool) -> str:
+    """Say what the user may repeat, and end with ``lookup``, the command that shows the outcome."""
+    if decoded.transaction.idempotency_key:
+        return f"repeating it with the same idempotency key is safe; find out with: {lookup}"
+    if has_signed_file:
+        return (
+            "submitting the same signed file again is safe, but signing it again can make it "
+            f"happen twice; find out with: {lookup}"
+        )
+    return (
+        "repeating this command can make it happen twice, so do that only if the following "
+        f"command shows that the transaction failed or expired: {lookup}"
+    )
+
+
+def lookup_advice(session: Session, transaction_id: str) -> str:
+    """Return the advice on an undecided transaction of which the command has only the id."""
+    return (
+        "the transaction may have succeeded, or may still succeed, so do not sign it again yet; "
+        "find out with: " + session.command_line("tx", "wait", transaction_id)
+    )
+
+
+def advice_after_waiting(session: Session, transaction_id: str) -> str:
+    """Return how the user can learn the outcome of a transaction for which a wait has timed out."""
+    # The status is read first, so that the lookup covers every block up to the time in the status.
+    status = session.client().get("/v1/status")
+    document = look_up(session, transaction_id)
+    if document["status"] != "unknown":
+        if status["ready"]:
+            return "the node has it, and it may still succeed; wait again"
+        return (
+            "it may still succeed, but this node cannot tell until it is ready; ask another node "
+            "with --node URL, or ask the operator"
+        )
+    safe_repeat = (
+        "submit the same signed file again if you have one (never the draft), or, if the "
+        "transaction had an idempotency key, repeat it with that key"
+    )
+    if may_be_pruned(document):
+        return f"this node cannot rule out that it succeeded; {safe_repeat}"
+    later = "ask again after its expiry"
+    if not status["ready"]:
+        later = f"ask another node, because this one is not ready: {node_text(status['reason'])}"
+    return (
+        f"to get a definite answer, {safe_repeat}. If you can do neither, or the node rejects the "
+        "repeat, compare its expiry, which the earlier error or `mbi tx decode` prints, with "
+        f"the time of this node's latest block, {time_text(status['time_ms'])}. If it has not "
+        f"expired before that block, {later}. Beware: {old_chain_warning(document)}. If the "
+        "transaction expired before that block, its id is exact, and it was signed for the network "
+        f"of the node at {session.client().url}, it has had no effect on this chain and never "
+        "will. That counts as expired, so, subject to the warning above, you may then sign it "
+        "again, with the same idempotency key if it had one"
+    )
+
+
+def old_chain_warning(document: Json) -> str:
+    """Return the warning about an unknown transaction, for a document whose history starts at 0."""
+    began_ms = document["first_time_ms"]
+    # The user may know only the expiry, which can lie after the old chain's last block.
+    latest_expiry_ms = began_ms + VALIDITY_WINDOW_MS_MAX
+    return (
+        f"this chain began at {time_text(began_ms)}; if it continues an export, only the old chain "
+        "knows an earlier transaction, even one that was paid, and such a transaction's expiry can "
+        f"be as late as {time_text(latest_expiry_ms)}, so ask the operators to look it up there "
+        "before you sign it again or refund it"
+    )
