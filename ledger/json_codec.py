@@ -173,10 +173,15 @@ def operation_from_json(value: object, path: str = "$") -> Operation:
         InvalidField: The type or a field is unknown, missing or invalid.
         LedgerError: A string field fails ``validate_text``, or ``operation.validate`` fails.
     """
-    operation: Operation = codec_for(AnyOperation).read(value, path)
+    operation: Operation = _operation_codec().read(value, path)
     validate_text_fields(operation)
     operation.validate()
     return operation
+
+
+@cache
+def _operation_codec() -> Codec:
+    return codec_for(AnyOperation)
 
 
 def transaction_to_json(decoded: DecodedTransaction) -> dict[str, Any]:
