@@ -95,7 +95,7 @@ class Export:
             yield frame(encode(frame_entries))
 
     def close(self) -> None:
-        """Release the frozen view. Until then, LevelDB cannot drop data that was overwritten."""
+        """Release the frozen view. Until then, LevelDB cannot delete the files that it reads."""
         self._store.close()
 
     def _block_frame(self, height: Height) -> bytes:

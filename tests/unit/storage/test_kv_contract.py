@@ -86,9 +86,11 @@ def test_both_stores_behave_like_a_sorted_dict(
     items = sorted((key, value) for key, value in model.items() if value is not None)
     in_range = [(key, value) for key, value in items if start <= key < stop]
     leveldb = LevelDBStore.create(Path(mkdtemp(dir=tmp_path)) / "data")
-    for store in (MemoryStore(), leveldb):
-        for changes in batches:
-            write(store, changes)
+    memory = MemoryStore()
+    for changes in batches:
+        write(memory, changes)
+        write(leveldb, changes)
+    for store in (memory, leveldb, leveldb.frozen()):
         assert list(store.iterate(b"k", prefix_end(b"k"))) == items
         assert list(store.iterate(start, stop, limit=limit)) == in_range[:limit]
         assert list(store.iterate(start, stop, reverse=True, limit=limit)) == in_range[::-1][:limit]
@@ -97,3 +99,19 @@ def test_both_stores_behave_like_a_sorted_dict(
         for key in (start, stop, b"l", b"j", start):  # The two others are outside all changes.
             assert cursor.get(key) == model.get(key)
     leveldb.close()
+
+
+def test_a_frozen_view_serves_interleaved_reads_of_its_moment(store: KeyValueStore) -> None:
+    entries = [(key, key * 2) for key in (b"a", b"b", b"b\0", b"c")]
+    write(store, [*entries])
+    view = store.frozen()
+    write(store, [(b"a", None), (b"bb", b"new"), (b"c", b"new")])
+    store.compact(b"a", b"z")
+    ascending, descending = view.iterate(b"a", b"z"), view.iterate(b"a", b"z", reverse=True)
+    for first, last in zip(entries, reversed(entries), strict=True):
+        assert (next(ascending), next(descending)) == (first, last)
+        assert (view.get(b"a"), view.get(b"bb")) == (b"aa", None)
+        assert view.cursor().at_or_before(b"d") == (b"c", b"cc")
+    assert [*ascending, *descending] == []
+    view.close()
+    assert store.get(b"c") == b"new"

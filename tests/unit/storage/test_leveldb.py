@@ -10,12 +10,14 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from random import Random
+from unittest.mock import patch
 
 import pytest
 
 from storage.errors import StorageError, StoreCorrupt
 from storage.kv import LOWEST_KEY, KeyValueStore, MemoryStore
 from storage.leveldb import (
+    BLOCK_BYTES,
     WRITE_BUFFER_BYTES_RANGE,
     LevelDBStore,
     _choose_write_buffer_bytes,
@@ -224,6 +226,9 @@ def test_an_unreadable_table_does_not_appear_empty(tmp_path: Path) -> None:
                 list(store.iterate(b"k", b"l", reverse=reverse))
         with pytest.raises(StoreCorrupt, match=table.name):
             store.cursor().at_or_before(b"k0001")
+        for reverse in (False, True):
+            with pytest.raises(StoreCorrupt, match=table.name):
+                list(store.frozen().iterate(b"k", b"l", reverse=reverse))
     with pytest.raises(StoreCorrupt, match=table.name):
         LevelDBStore.open(path)
 
@@ -378,3 +383,28 @@ def test_the_write_buffer_grows_with_the_database(
     with (tmp_path / "000001.ldb").open("wb") as table:
         table.truncate(database_mib * 1024 * 1024)  # The file is sparse, so it takes no disk space.
     assert _choose_write_buffer_bytes(tmp_path) // factor in WRITE_BUFFER_BYTES_RANGE
+
+
+# --- Frozen views ---------------------------------------------------------------------------------
+
+
+def test_a_key_that_was_deleted_during_a_frozen_view_stays_deleted(tmp_path: Path) -> None:
+    """With a LevelDB snapshot, a table file could end between a deletion and the deleted value."""
+    # With keys of this length, every block of a table ends with a deletion.
+    keys = [b"t%04d" % number + bytes(BLOCK_BYTES * 2 // 3) for number in range(1500)]
+    with patch("storage.leveldb.TABLE_BYTES", 1024 * 1024):
+        with closing(LevelDBStore.create(tmp_path, sync_writes=False)) as store:
+            with write_batch(store) as batch:
+                for key in keys:
+                    batch.put(key, b"deleted later")
+            store.compact(b"t", b"u")
+            with closing(store.frozen()):
+                with write_batch(store) as batch:
+                    for key in keys:
+                        batch.delete(key)
+                store.compact(b"t", b"u")
+        with closing(LevelDBStore.open(tmp_path)) as store:
+            with write_batch(store) as batch:
+                batch.put(b"t0", b"neighbour")
+            store.compact(b"t", b"t0")
+            assert [value for _, value in store.iterate(b"t", b"u")] == [b"neighbour"]
