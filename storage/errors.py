@@ -71,7 +71,7 @@ class StoreCorrupt(StorageError):
 
 
 class WriteError(StorageError):
-    """A write or sync failed, or was rejected because an earlier one had failed.
+    """A write or sync failed.
 
     The content of the disk is unknown until the database is reopened, so the process must exit
     instead of retrying (Rebello et al., "Can Applications Recover from fsync Failures?", USENIX ATC

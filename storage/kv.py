@@ -66,6 +66,7 @@ class KeyValueStore(Protocol):
         Raises:
             WriteError: The write failed, and the batch may or may not be on disk. Every later write
                 raises this error too.
+            StoreCorrupt: A compaction has found damage. Every later write raises this error too.
         """
 
     def iterate(

@@ -270,10 +270,7 @@ def test_a_full_disk_fails_the_write_and_every_later_one(tmp_path: Path, room_by
                 keys.append(b"k%04d" % number)
                 with write_batch(store) as batch:
                     batch.put(keys[-1], bytes(1000))
-        with (
-            raises_storage_error("write_failed", match="earlier write failed"),
-            write_batch(store) as batch,
-        ):
+        with raises_storage_error("disk_full"), write_batch(store) as batch:
             batch.put(b"later", b"1")
     assert list(read_all(path)) in (keys[:-1], keys), "only the failed batch itself may be missing"
 
@@ -312,6 +309,17 @@ def test_a_corrupt_record_does_not_expose_the_value_that_it_replaced(
     flip_bit(newest, newest.read_bytes().index(b"NEW"), 0)
     with closing(LevelDBStore.open(tmp_path)) as store, pytest.raises(StoreCorrupt):
         store.cursor().at_or_before(key)
+
+
+def test_corruption_that_a_compaction_finds_is_not_called_a_failed_write(tmp_path: Path) -> None:
+    create_two_tables(tmp_path)
+    newest = max(tmp_path.glob("*.ldb"))
+    with closing(LevelDBStore.open(tmp_path)) as store:
+        flip_bit(newest, newest.read_bytes().index(b"NEW"), 0)
+        store.compact(b"s", b"t")
+        for _ in range(2):
+            with raises_storage_error("store_corrupt", match="checksum.*lost-data"):
+                store.write(store.batch())
 
 
 @contextmanager
