@@ -101,6 +101,15 @@ class KeyValueStore(Protocol):
     def compact(self, start: bytes, stop: bytes) -> None:
         """Free the disk space of the deleted values in a range of keys. This can take seconds."""
 
+    def flush(self) -> None:
+        """Leave no data only in the write-ahead log, which a clean-up of ``*.log`` would delete.
+
+        This waits for a compaction that is running, and can therefore take seconds.
+
+        Raises:
+            StorageError: As for :meth:`write`. After a failed write, no file is changed.
+        """
+
     def close(self) -> None:
         """Release the store's resources. Calling this again has no effect."""
 
@@ -191,6 +200,9 @@ class MemoryStore(KeyValueStore):
 
     def compact(self, start: bytes, stop: bytes) -> None:
         """Do nothing, since deleting a value has already freed its memory."""
+
+    def flush(self) -> None:
+        """Do nothing, since this store has no log."""
 
     def close(self) -> None:
         """Do nothing, since there are no resources to release."""

@@ -1,8 +1,8 @@
 """Runs a node as an operating-system process: start-up, signals and shutdown.
 
-SIGTERM and SIGINT stop the process within :data:`SHUTDOWN_TIMEOUT_S`. The node reloads its list
-of peers on SIGHUP, and whenever a *member file* changes. Each member file lists the nodes of one
-member organisation.
+SIGTERM and SIGINT stop the node's tasks within :data:`SHUTDOWN_TIMEOUT_S`, and the process exits
+once the database is flushed. The node reloads its list of peers on SIGHUP, and whenever a *member
+file* changes. Each member file lists the nodes of one member organisation.
 
 An unexpected error in any task stops the process with a non-zero exit code, and the last line on
 standard error gives the reason. A supervisor, such as systemd, should restart the process unless
@@ -183,8 +183,10 @@ async def _serve(node: Node, environment: Mapping[str, str], parent_id: int | No
             for task in node_tasks:
                 task.cancel()
         forced_exit.cancel()
-    finally:
+    except BaseException:
         node.close()
+        raise
+    node.close(is_clean_stop=True)
     log.info("stopped")
 
 

@@ -22,11 +22,13 @@ def test_a_restart_repairs_the_leaf_file_but_not_a_missing_record(tmp_path: Path
     try:
         cluster.start()
         cluster.finalize_one(node)
+        (log,) = (node.home / "data").glob("*.log")
         (node.home / "data" / LEAF_FILE).write_bytes(b"")
         with suppress(NoResponse):
             node.api.submit(cluster.transfer()[1])
         assert node.wait_exit() == 1
         assert "Restart the node" in node.log().splitlines()[-1]
+        assert log.exists(), "a node that has failed does not flush its database"
 
         cluster.start()
         assert "rebuilding_leaf_file" in node.log()

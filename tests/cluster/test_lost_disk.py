@@ -259,6 +259,20 @@ def test_validator_that_lost_votes_is_quarantined(
     assert cluster.assert_equal_chains() > 0
 
 
+def test_deleting_the_logs_of_a_new_or_cleanly_stopped_node_loses_nothing(tmp_path: Path) -> None:
+    with Cluster.build(tmp_path / "net", validators=1, observers=0) as cluster:
+        (node,) = cluster.nodes
+        delete_log(node.home / "data", tmp_path)
+        cluster.start()
+        payment = cluster.finalize_one(node)
+        assert node.terminate() == 0
+        for log in node.home.rglob("*.log"):
+            log.unlink()
+        cluster.start()
+        assert node.outcome(payment)["status"] == "finalized"
+        cluster.finalize_one(node)
+
+
 def test_chain_continues_after_the_last_write_of_two_validators_was_torn(cluster: Cluster) -> None:
     """Nothing was lost, so neither is quarantined. An audit may be the first to open the data."""
     torn = started, audited = cluster.validators[:2]

@@ -41,7 +41,7 @@ node.add_command(restore)
 def start(_: Session, home: Path) -> None:
     r"""Run a node in the foreground.
 
-    Ctrl-C or SIGTERM stops the node within five seconds. Settings are read from config.toml in the
+    Ctrl-C or SIGTERM stops the node in a few seconds. Settings are read from config.toml in the
     home directory. Environment variables such as MBI_HTTP__PORT override them.
 
     Exit code 1 means that a restart may fix the failure. Exit code 2 means that an operator must

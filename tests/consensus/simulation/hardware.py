@@ -308,6 +308,10 @@ class Disk:
     def compact(self, start: bytes, stop: bytes) -> None:
         """Do nothing, because disk space is not simulated."""
 
+    def flush(self) -> None:
+        """Fail, because simulated nodes never stop cleanly."""
+        raise NotImplementedError
+
     def batch(self) -> MemoryBatch:
         """Return an empty batch."""
         return MemoryBatch()

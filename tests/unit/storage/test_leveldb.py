@@ -275,6 +275,25 @@ def test_a_full_disk_fails_the_write_and_every_later_one(tmp_path: Path, room_by
     assert list(read_all(path)) in (keys[:-1], keys), "only the failed batch itself may be missing"
 
 
+def test_a_store_that_has_failed_is_not_flushed(tmp_path: Path) -> None:
+    with closing(LevelDBStore.create(tmp_path)) as store:
+        with file_size_limit(1), raises_storage_error("disk_full"):
+            store.write(store.batch())
+        files = {path.name: path.stat().st_size for path in tmp_path.iterdir()}
+        with raises_storage_error("disk_full"):
+            store.flush()
+        assert {path.name: path.stat().st_size for path in tmp_path.iterdir()} == files
+
+
+def test_a_flush_on_a_full_disk_fails_and_loses_nothing(tmp_path: Path) -> None:
+    with closing(LevelDBStore.create(tmp_path)) as store:
+        with write_batch(store) as batch:
+            batch.put(b"k", bytes(10_000))
+        with file_size_limit(5_000), raises_storage_error("disk_full"):
+            store.flush()
+    assert read_all(tmp_path) == {b"k": bytes(10_000)}
+
+
 # --- State records in several table files ---------------------------------------------------------
 
 
