@@ -156,7 +156,7 @@ async def _serve(node: Node, environment: Mapping[str, str], parent_id: int | No
     for signal_number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(signal_number, stop.set)
     loop.add_signal_handler(signal.SIGHUP, _reload_peers, node, environment)
-    # `mbi localnet` starts a node with SIGHUP blocked, so that an early one cannot kill it.
+    # The `mbi` command starts a node with SIGHUP blocked, so that an early one cannot kill it.
     signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGHUP])
     tune_garbage_collector()
     try:

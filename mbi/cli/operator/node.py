@@ -10,6 +10,7 @@ Several imports are inside functions, so that a command loads only the modules t
 from __future__ import annotations
 
 import os
+import signal
 import sys
 from pathlib import Path
 from typing import Any
@@ -52,6 +53,9 @@ def start(_: Session, home: Path) -> None:
     Example:
       mbi node start --home localnet/nodes/gov-1
     """
+    # A reload must not kill a node that is still starting. The node unblocks SIGHUP when it has a
+    # handler, and then receives a signal that has arrived in the meantime.
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGHUP])
     # Replace this process, so that signals reach the node and the shell sees its exit code.
     # -P keeps the working directory off the import path. Without it, a home directory called "node"
     # could be imported in place of the package `node`.

@@ -24,6 +24,10 @@ def test_a_failure_that_needs_an_operator_is_not_restarted(name: str, policy: st
     assert f"RestartPreventExitStatus={EXIT_NEEDS_OPERATOR}" in lines
 
 
+def test_a_command_that_an_early_reload_has_ended_is_restarted() -> None:
+    assert "RestartForceExitStatus=SIGHUP" in (UNITS / "mbi-node.service").read_text().splitlines()
+
+
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="needs systemd-analyze")
 @pytest.mark.parametrize("name", ["mbi-node.service", "mbi-container.service"])
 def test_systemd_accepts_every_line_of_the_unit(name: str, tmp_path: Path) -> None:
