@@ -50,7 +50,7 @@ ascending keys between levels without rewriting them. Block bodies are most of t
 were keyed by hash alone, compaction would rewrite each of them about ten times.
 
 A change to this layout that makes existing databases unreadable must increase
-:data:`SCHEMA_VERSION`.
+:data:`SCHEMA_VERSION`, and migrate the databases of every earlier release.
 """
 
 from __future__ import annotations
