@@ -87,7 +87,7 @@ IDENTITY_KEY: Final = b"m/identity"
 """Key of the :class:`storage.signer.DatabaseIdentity` record."""
 OWNER_KEY: Final = b"m/owner"
 """Key of the node id (32 bytes) to which the database belongs. The key is absent until a node key
-is known. It is not part of the identity record, from which an older release would drop it."""
+is known."""
 QUARANTINE_KEY: Final = b"m/quarantine"
 """Key of the text that explains why the validator must not vote yet. The key is absent if the
 validator may vote."""

@@ -72,15 +72,7 @@ def deposits(pool: NodePool, address: str, after: str | None) -> Steps[None]:
             assert event.cursor is not None
             assert event.transaction_id is not None
             settlement_id = event.data.get("settlement")
-            if settlement_id is not None:
-                memo = None
-            elif "memo" in event.data:
-                memo = event.data["memo"] or ""
-            else:
-                raise Unreachable(
-                    f"the event stream lacks the memo of transaction {event.transaction_id}; use "
-                    "nodes whose release is at least as new as this SDK"
-                )
+            memo = None if settlement_id is not None else (event.data["memo"] or "")
             asset = event.data["asset"]
             deposit = Deposit(
                 cursor=event.cursor,

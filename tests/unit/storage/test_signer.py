@@ -139,7 +139,7 @@ def test_only_rejoin_recreates_a_database_while_a_marker_exists(home: Home) -> N
     ("identity", "code", "match"),
     [
         ([SCHEMA_VERSION + 1, "anything", {}], "other_schema", "Run the release that wrote it$"),
-        ([SCHEMA_VERSION - 1, "anything", {}], "other_schema", "wrote it. To replace.*lost-data"),
+        ([SCHEMA_VERSION - 1, "anything", {}], "other_schema", "Run the release that wrote it$"),
         ([SCHEMA_VERSION, bytes(32), bytes(16), 0], "wrong_chain", rf"0000.*{CHAIN.hex()}"),
         ([SCHEMA_VERSION, b"short"], "store_corrupt", "identity"),
         ([], "store_corrupt", "identity"),
