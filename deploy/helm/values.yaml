@@ -81,7 +81,8 @@ validator:
   storage: {size: 10Gi, className: "", accessMode: ReadWriteOnce}
   # The longest time for which a validator delays its own stop while the network cannot finalize without it.
   stopTimeoutSeconds: 600
-  # The time for which a restarted pod must be ready before an upgrade continues with the next one.
+  # The time for which a restarted pod must be ready before an upgrade continues with the next one. Kubernetes
+  # before 1.34 ignores it for these pods, and continues as soon as the pod is ready.
   minReadySeconds: 15
   podAnnotations: {}
   nodeSelector: {}
