@@ -2,7 +2,7 @@
 #
 #   docker compose up -d --build      create the keys (first run only) and start; the API is at http://127.0.0.1:26101
 #   docker compose up -d --build --scale sample=0  the same, without the sample economy
-#   docker compose run --rm mbi tx send --from alice --to bob --asset issuer/MYR --amount 100 --wait
+#   docker compose run --rm mbi tx send --from alice --to bob --asset issuer/MYR --amount 100
 #   docker compose run --rm shell     open a shell in which the tutorials work as they are written
 #   docker compose run --rm bench --rate 500 --duration 60
 #   docker compose --profile monitoring up -d      add Prometheus (127.0.0.1:9090) and Grafana (127.0.0.1:3000)

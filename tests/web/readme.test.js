@@ -83,7 +83,7 @@ test("equal payments appear on the overview without scrolling, each with its own
   const page = await openPage(env.MBI_NODE, { viewport: { width: 1440, height: 900 } });
   const lastCard = page.locator(".uses li").nth(7);
   await lastCard.waitFor();
-  const pay = ".venv/bin/mbi --json tx send --from alice --to bob --asset issuer/MYR --amount 1 --wait";
+  const pay = ".venv/bin/mbi --json tx send --from alice --to bob --asset issuer/MYR --amount 1";
   const ids = [1, 2].map(() => JSON.parse(runInTerminal(pay)).id);
   const rows = ids.map((id) => page.locator(".transactions li", { hasText: id.slice(0, 8) }));
   for (const element of [...rows, lastCard]) {

@@ -323,7 +323,7 @@ function GettingStarted({ isDevelopment, payment }) {
   return html`<${Section} title="Make the first payment">
     <div class="getting-started">
       ${isDevelopment && browserInstructions}
-      <${Command} text="mbi tx send --from alice --to bob --asset issuer/MYR --amount 100 --wait" />
+      <${Command} text="mbi tx send --from alice --to bob --asset issuer/MYR --amount 100" />
     </div>
   <//>`;
 }
