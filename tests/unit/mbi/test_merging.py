@@ -206,9 +206,7 @@ async def test_stuck_batches_hold_up_no_other_call(
 async def test_lost_response_leaves_every_call_of_the_batch_unknown(node: BatchNode) -> None:
     node.intercept = lambda path: NO_RESPONSE if path == SUBMIT else None
     async with mbi.AsyncClient(node.url, retry=False) as client:
-        errors: list[Any] = await asyncio.gather(
-            pay(client, 1), pay(client, 2), return_exceptions=True
-        )
+        errors: Any = await asyncio.gather(pay(client, 1), pay(client, 2), return_exceptions=True)
     assert [len(error.transaction_ids) for error in errors] == [1, 1]
     assert errors[0].transaction_ids != errors[1].transaction_ids
 
