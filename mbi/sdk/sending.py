@@ -13,6 +13,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import NoReturn
 
+from ledger.errors import quote_input
 from ledger.failures import failure_detail
 from ledger.operation import Operation
 from ledger.transaction import NO_OPERATION, ReceiptStatus
@@ -63,9 +64,10 @@ class Sender:
             try:
                 submission = yield from self._prepare(request)
             except UsageError as error:
-                raise UsageError(
-                    f"nothing was sent, because of request {index}: {error}"
-                ) from error
+                name = f"requests[{index}]"
+                if isinstance(request, Request) and request.idempotency_key is not None:
+                    name += f", with the key {quote_input(request.idempotency_key)}"
+                raise UsageError(f"nothing was sent, because of {name}: {error}") from error
             submissions.append(submission)
         keys = Counter(item.transaction.idempotency_key for item in submissions)
         for key, count in keys.items():

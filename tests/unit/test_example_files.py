@@ -19,13 +19,9 @@ EXAMPLES: Final = Path(__file__).parents[2] / "examples"
     ("command", "message"),
     [
         ("pay.py URL missing.pem TO 1 a", "nothing was sent.*missing.pem cannot be read"),
-        ("pay.py URL quote.csv TO 1 a", "nothing was sent.*not an unencrypted PEM key"),
+        ("pay.py URL text.pem TO 1 a", "nothing was sent.*not an unencrypted PEM key"),
         ("pay.py URL encrypted.pem TO 1 a", "nothing was sent.*not an unencrypted PEM key"),
         ("pay.py http://user:secret@node key.pem TO 1 a", "nothing was sent.*no password in URL"),
-        ("payroll.py run missing.csv key.pem URL", "nothing was sent.*missing.csv"),
-        ("payroll.py run empty.csv missing.pem URL", "nothing was sent.*missing.pem"),
-        ("payroll.py run quote.csv key.pem URL", "nothing was sent.*not a CSV file"),
-        ("payroll.py run utf-16.csv key.pem URL", "nothing was sent.*not a CSV file in UTF-8"),
         ("credentials.py .", "is not empty"),
         ("watcher.py", "Usage: watcher.py"),
     ],
@@ -41,9 +37,7 @@ def test_unusable_file_ends_an_example_with_a_message(
         serialization.BestAvailableEncryption(b"sesame"),
     )
     Path("encrypted.pem").write_bytes(encrypted_key)
-    Path("empty.csv").write_text("id,to,amount\n")
-    Path("quote.csv").write_text('id,to,amount\n"')
-    Path("utf-16.csv").write_text("id,to,amount\n", encoding="utf-16")
+    Path("text.pem").write_text("no key")
 
     arguments = command.split()
     monkeypatch.setattr("sys.argv", arguments)

@@ -24,6 +24,9 @@ AT_OPTION: Final = click.Option(
     help="Sign for a window of up to ten minutes that opens at this time, such as "
     "2030-01-31T09:00+08:00, or 2h from now.  [default: valid for up to five minutes from now]",
 )
+DRY_RUN_OPTION: Final = click.Option(
+    ["--dry-run"], is_flag=True, help="Show what would happen, without submitting."
+)
 SECRET_IS_PUBLIC_OPTION: Final = click.Option(
     ["--secret-is-public"],
     is_flag=True,
@@ -61,9 +64,7 @@ def sending_options(*, require_signers: bool = True) -> list[click.Parameter]:
             "How long to wait for a response (by default MBI_TIMEOUT, or 10), for "
             f"finality ({WAIT_TIMEOUT_S:g}), and with --wait for the window (no limit)."
         ),
-        click.Option(
-            ["--dry-run"], is_flag=True, help="Show what would happen, without submitting."
-        ),
+        DRY_RUN_OPTION,
         ALLOW_STALE_OPTION,
         YES_OPTION,
         *OFFLINE_OPTIONS,

@@ -1,0 +1,271 @@
+"""Reads a list of payments from a CSV file, as a spreadsheet saves it or a person types it.
+
+Nothing is guessed. A row is a payment, the total, or has neither an address nor an amount. Anything
+else, and any amount with two readings, is reported with its line number. That number counts rows as
+a spreadsheet does, so a cell with a line break does not advance it.
+"""
+
+from __future__ import annotations
+
+import csv
+import io
+import re
+import unicodedata
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from itertools import chain, islice
+from typing import Final, NamedTuple
+
+from ledger.errors import LedgerError, quote_input
+from ledger.transaction import validate_memo
+from ledger.values import parse_address, units_text
+from mbi.cli.tx.written_amounts import AmountColumn
+from mbi.errors import UsageError
+
+LIST_BYTES_MAX: Final = 32 * 1024 * 1024
+PAYMENTS_MAX: Final = 100_000
+"""Limit on the payments of a list. The command needs about 3 KB of memory for each."""
+PROBLEMS_SHOWN_MAX: Final = 20
+DELIMITERS: Final = ",;\t"
+COLUMNS: Final = {
+    "to": "to",
+    "address": "to",
+    "amount": "amount",
+    "memo": "memo",
+    "reference": "memo",
+}
+"""The meaning of each heading."""
+
+_SAVE_AS_UTF8: Final = 'save the file as "CSV UTF-8"'
+_UNDECODABLE: Final = "\ufffd"
+_NON_BREAKING_SPACES: Final = re.compile("[\u00a0\u2007\u202f]")
+_ADDRESS_LIKE: Final = re.compile(r"mbi1[a-z0-9]{20}", re.IGNORECASE)
+"""Matches the start of an address, even of one that is mistyped or cut short."""
+_AMOUNT_LIKE: Final = re.compile(r"\D{0,4}\d[\d.,'\s]*")
+_TOTAL: Final = re.compile(r"\b(total|jumlah)\b", re.IGNORECASE)
+
+
+class Payment(NamedTuple):
+    """One line of the list."""
+
+    line: int
+    to: str
+    amount: int
+    """The amount in minor units."""
+    memo: str
+
+
+class _Row(NamedTuple):
+    line: int
+    cells: list[str]
+
+
+class _Header(NamedTuple):
+    line: int
+    delimiter: str
+    meanings: list[str | None]
+    """The value in ``COLUMNS`` for each column, or None if the column is ignored."""
+
+    def cell(self, row: _Row, meaning: str, offset: int = 0) -> str:
+        """Return a row's cell in a column, or ``offset`` columns later. A missing one is empty."""
+        if meaning not in self.meanings:
+            return ""
+        index = self.meanings.index(meaning) + offset
+        return row.cells[index] if index < len(row.cells) else ""
+
+
+def read_payments(data: bytes, amounts: AmountColumn) -> list[Payment]:
+    """Return the payments in a file, each to a different address.
+
+    Args:
+        data: The file's content.
+        amounts: Converts the amounts of this file.
+
+    Raises:
+        UsageError: The file is too large, has no header or no payments, or has bad lines.
+    """
+    if len(data) > LIST_BYTES_MAX:
+        raise UsageError(f"it is larger than {LIST_BYTES_MAX >> 20} MiB; split it")
+    text = data.decode("utf-8-sig", errors="replace")
+    reader = _ListReader(_find_header(text), amounts)
+    reader.read(text)
+    if reader.problems:
+        lines = [f"line {line}: {problem}" for line, problem in sorted(reader.problems.items())]
+        raise UsageError(f"correct these lines:{listing(lines)}")
+    if not reader.payments:
+        raise UsageError(f"it has no payments below its header in line {reader.header.line}")
+    return list(reader.payments.values())
+
+
+def listing(lines: Sequence[str]) -> str:
+    """Return the first lines of a list of problems, to be appended to an error message."""
+    shown = list(lines[:PROBLEMS_SHOWN_MAX])
+    if len(lines) > len(shown):
+        shown.append(f"and {len(lines) - len(shown):,} more")
+    return "".join(f"\n{line}" for line in shown)
+
+
+def _rows(text: str, delimiter: str) -> Iterator[_Row]:
+    """Yield all rows, with trimmed cells. Raise :class:`UsageError` at a quotation without end."""
+    # The added line is an empty row, unless it falls into a quotation.
+    lines = chain(io.StringIO(text, newline=""), ["\n"])
+    line = 0
+    with suppress(csv.Error):  # A cell is longer than the module's limit.
+        for line, cells in enumerate(
+            csv.reader(lines, delimiter=delimiter, skipinitialspace=True), 1
+        ):
+            yield _Row(line, [cell.strip() for cell in cells])
+        if not cells:
+            return
+        line -= 1
+    raise UsageError(f"line {line + 1} has a quotation mark that is not closed, or is too long")
+
+
+def _find_header(text: str) -> _Header:
+    """Return the first row that has the required columns, whichever delimiter it uses."""
+    header = None
+    for delimiter in DELIMITERS:
+        with suppress(UsageError):  # With the wrong delimiter, quotation marks make no sense.
+            for row in islice(_rows(text, delimiter), header and header.line - 1):
+                meanings = [COLUMNS.get("".join(cell.lower().split())) for cell in row.cells]
+                if "to" in meanings and "amount" in meanings:
+                    header = _Header(row.line, delimiter, meanings)
+                    break
+    if header is None:
+        raise UsageError(
+            'no line has the headings "to" (or "address") and "amount", separated by commas, '
+            f"semicolons or tabs; add them, or {_SAVE_AS_UTF8}"
+        )
+    for meaning in dict.fromkeys(COLUMNS.values()):
+        if header.meanings.count(meaning) > 1:
+            names = " or ".join(f'"{name}"' for name in COLUMNS if COLUMNS[name] == meaning)
+            raise UsageError(
+                f"line {header.line} has more than one column {names}; rename all but one"
+            )
+    return header
+
+
+class _ListReader:
+    """Collects the payments and the problems of one file."""
+
+    def __init__(self, header: _Header, amounts: AmountColumn) -> None:
+        self.header = header
+        self.payments: dict[str, Payment] = {}
+        """The valid lines, by address."""
+        self.problems: dict[int, str] = {}
+        """The first problem of each bad line, by line number."""
+        self._amounts = amounts
+        self._first_lines: dict[str, int] = {}
+        """The line in which each address first occurs, even if that line is bad."""
+
+    def read(self, text: str) -> None:
+        """Read all rows. Raise :class:`UsageError` if there are too many."""
+        previous = None  # Each row waits for the next, because only the last can be the total.
+        for row in _rows(text, self.header.delimiter):
+            if row.line < self.header.line and _looks_like_payment(row):
+                self.problems[row.line] = (
+                    f"this payment is above the header in line {self.header.line}; move it below"
+                )
+            elif row.line > self.header.line and self._has_address_or_amount(row):
+                if previous is not None:
+                    self._read_row(previous, is_last=False)
+                previous = row
+        if previous is not None:
+            self._read_row(previous, is_last=True)
+
+    def _has_address_or_amount(self, row: _Row) -> bool:
+        """Return whether a row is more than a note, even if its cells are in the wrong columns."""
+        to = self.header.cell(row, "to")
+        return (
+            _has_address(row)
+            or to.lower().startswith("mbi1")
+            or _AMOUNT_LIKE.fullmatch(to) is not None
+            or any(map(str.isdigit, self.header.cell(row, "amount")))
+        )
+
+    def _read_row(self, row: _Row, *, is_last: bool) -> None:
+        try:
+            if not _has_address(row) and any(map(_TOTAL.search, row.cells)):
+                self._check_total(row, is_last=is_last)
+            else:
+                payment = self._payment(row)
+                self.payments[payment.to] = payment
+        except (UsageError, LedgerError) as error:
+            self.problems[row.line] = str(error)
+        if len(self.payments) + len(self.problems) > PAYMENTS_MAX:
+            raise UsageError(f"it has more than {PAYMENTS_MAX:,} payments; split it")
+
+    def _check_total(self, row: _Row, *, is_last: bool) -> None:
+        if not is_last:
+            raise UsageError(
+                "only the last line can be a total; remove this one, or add an address"
+            )
+        total = self._amount(row)
+        expected = sum(payment.amount for payment in self.payments.values())
+        if total != expected and not self.problems:  # The sum lacks the bad lines.
+            decimals = self._amounts.decimals
+            raise UsageError(
+                f"the total is {units_text(total, decimals)}, but the payments add up to "
+                f"{units_text(expected, decimals)}; check for a missing or changed line"
+            )
+
+    def _payment(self, row: _Row) -> Payment:
+        if any(map(_has_swallowed_rows, row.cells)):
+            raise UsageError("a quotation mark is not closed, so one cell contains later lines")
+        if len(row.cells) != len(self.header.meanings):
+            advice = "add or remove cells"
+            if self.header.delimiter == "," and len(row.cells) > len(self.header.meanings):
+                advice = 'put a value with a comma in quotation marks, as in "1,250.00"'
+            raise UsageError(
+                f"the header has {len(self.header.meanings)} cells, but this line has "
+                f"{len(row.cells)}; {advice}"
+            )
+        to = self._used_cell(row, "to").lower()
+        if not to:
+            raise UsageError("the address is missing")
+        parse_address(to)
+        first_line = self._first_lines.setdefault(to, row.line)
+        if first_line != row.line:
+            raise UsageError(
+                f"its address is also in line {first_line}, but a run pays each address once; "
+                "combine the lines"
+            )
+        amount = self._amount(row)
+        memo = _NON_BREAKING_SPACES.sub(" ", self._used_cell(row, "memo"))
+        memo = unicodedata.normalize("NFC", memo)
+        validate_memo(memo)
+        return Payment(line=row.line, to=to, amount=amount, memo=memo)
+
+    def _amount(self, row: _Row) -> int:
+        text = self._used_cell(row, "amount")
+        following = self.header.cell(row, "amount", offset=1)
+        if self.header.delimiter == "," and self._amounts.may_continue(text, following):
+            raise UsageError(
+                f"the amount {quote_input(text)} and the next cell could be one amount, "
+                f"{quote_input(f'{text},{following}')}; write the whole amount with a decimal "
+                "point and without commas, as in 1250.00"
+            )
+        return self._amounts.parse(text, row.line)
+
+    def _used_cell(self, row: _Row, meaning: str) -> str:
+        text = self.header.cell(row, meaning)
+        if _UNDECODABLE in text:
+            raise UsageError(
+                f"{quote_input(text)} has a character in another encoding; {_SAVE_AS_UTF8}"
+            )
+        return text
+
+
+def _has_address(row: _Row) -> bool:
+    return any(map(_ADDRESS_LIKE.search, row.cells))
+
+
+def _looks_like_payment(row: _Row) -> bool:
+    """Return whether a row has an address and an amount, with any delimiter between them."""
+    pieces = (piece for cell in row.cells for piece in re.split(f"[{DELIMITERS}\n]", cell))
+    return _has_address(row) and any(map(_AMOUNT_LIKE.fullmatch, pieces))
+
+
+def _has_swallowed_rows(cell: str) -> bool:
+    """Return whether a cell has an address and a line break, as between two stray quotes."""
+    return len(cell.splitlines()) > 1 and _ADDRESS_LIKE.search(cell) is not None

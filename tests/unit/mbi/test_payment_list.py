@@ -1,0 +1,173 @@
+"""Lists of payments as people save them: the same payments, or a message that names the line."""
+
+from __future__ import annotations
+
+import pytest
+
+import mbi
+from mbi.cli.tx import payment_list
+from mbi.cli.tx.payment_list import Payment, read_payments
+from mbi.cli.tx.written_amounts import AmountColumn
+
+A, B, C = (mbi.Key(bytes([number]) * 32).address for number in range(3))
+CLEAN = f"to,amount,memo\n{A},1250.50,Café wages\n{B},3500.00,May\n"
+EXPECTED = [(A, 125050, "Café wages"), (B, 350000, "May")]
+
+
+def read(text: str | bytes, decimals: int = 2, *, is_stated: bool = False) -> list[Payment]:
+    data = text.encode() if isinstance(text, str) else text
+    return read_payments(data, AmountColumn(decimals, is_stated=is_stated))
+
+
+def refusal(text: str | bytes) -> str:
+    with pytest.raises(mbi.UsageError) as raised:
+        read(text)
+    return str(raised.value)
+
+
+def semicolons(first: str, second: str) -> str:
+    return f"to;amount;memo\n{A};{first};Café wages\n{B};{second};May\n"
+
+
+FORMS = {
+    "clean": CLEAN,
+    "byte-order mark": "\ufeff" + CLEAN,
+    "Windows line ends": CLEAN.replace("\n", "\r\n"),
+    "old Mac line ends": CLEAN.replace("\n", "\r"),
+    "no final line end": CLEAN.rstrip(),
+    "tabs": CLEAN.replace(",", "\t"),
+    "semicolons": semicolons("1250.5", "3500"),
+    "decimal commas": semicolons("1250,50", "3500"),
+    "points for thousands": semicolons("1.250,50", "3.500,00"),
+    "spaces for thousands": semicolons("1\u202f250,50", "3 500"),
+    "apostrophes for thousands": semicolons("1'250.50", "3\u2019500.00"),
+    "surplus zeros": semicolons("1250.5000", "03500.000"),
+    "commas for thousands": f'to,amount,memo\n{A},"1,250.50",Café wages\n{B},"3,500.00",May\n',
+    "all quoted": '"' + CLEAN.replace(",", '","').replace("\n", '"\n"')[:-1],
+    "all quoted, semicolons": '"' + CLEAN.replace(",", '";"').replace("\n", '"\n"')[:-1],
+    "padded": CLEAN.replace(",", " \u00a0, ").replace("May", ' "May" '),
+    "other headings": CLEAN.replace("to,amount,memo", " Address ,AMOUNT,Reference"),
+    "other order": f"memo,amount,to\nCafé wages,1250.50,{A}\nMay,3500,{B}\n",
+    "other columns": f'id,to,name,amount,memo,\n1,{A},"Lee, A",1250.5,Café wages,\n'
+    f'2,{B},"two\nlines",3500,May,\n',
+    "title": f'sep=,\n"Wages" for May 2031\nPayer,{C}\n\n,,\n{CLEAN}',
+    "empty rows": CLEAN.replace("\n", "\n\n,,\n  \n"),
+    "total": f"{CLEAN}Total,4750.50,\n",
+    "total elsewhere": f'{CLEAN}\n,"4,750.50",JUMLAH BESAR:\n\nPrepared by,the clerk\n',
+    "capitals": CLEAN.replace(A, A.upper()),
+    "decomposed accent": CLEAN.replace("é ", "e\u0301\u00a0"),
+    "another encoding in an unused cell": f"name,{CLEAN}".replace("\nmbi", "\nX,mbi")
+    .encode()
+    .replace(b"X", b"Jos\xe9"),
+}
+
+
+@pytest.mark.parametrize("text", FORMS.values(), ids=list(FORMS))
+def test_ordinary_forms_give_the_same_payments(text: str | bytes) -> None:
+    assert [payment[1:] for payment in read(text)] == EXPECTED
+
+
+@pytest.mark.parametrize(
+    ("row", "message"),
+    [
+        (f"{C},1,250.00,June", "this line has 4"),
+        (f"{C},100", "this line has 2"),
+        (f"{C};100;June", "this line has 1"),
+        (f"{C},1,250.00", "could be one amount, '1,250.00'"),
+        (f"{C},1,250", "could be one amount"),
+        (f"{C},1250,50", "could be one amount"),
+        (f"{C},1.250.000,00", "could be one amount"),
+        (f'{C},"1,250",', "two readings"),
+        (f"{C},1.250,", "two readings"),
+        (f'{C},"12,50",', "decimal comma, but that of line 2 for a decimal point"),
+        (f"{C},1.250.000,", "decimal comma, but that of line 2"),
+        (f"{C},1250.505,", "more than the asset's 2 decimals"),
+        *(
+            (f'{C},"{amount}",', "expected an amount")
+            for amount in ("1e3", "1.2E+3", "-5", "+5", "(5)", "RM5", "$5", "5%", "1,25.0", "٥")
+        ),
+        (f"{C},{'9' * 5000},", "expected an amount"),
+        (f"{C},{'9' * 25},", "is above"),
+        (f"{C},0.00,", "is 0"),
+        (f"{C},,June", "amount is missing"),
+        (",100,June", "address is missing"),
+        ("bob,100,", "expected an address"),
+        ("100,,", "expected an address"),
+        ("mbi1abc,,", "expected an address"),
+        (f"{C[:-1]}x,100,", "wrong checksum"),
+        (f"{A.upper()},100,", "also in line 2"),
+        (f"{C},100,{'x' * 300}", "memo: expected at most 256 bytes"),
+        (f'{C},100,"a\nb"', "memo: character U+000A"),
+        ("Total,4750.51,", "the total is 4750.51, but the payments add up to 4750.50"),
+        (f"Total,4750.50,\n{C},100,", "only the last line"),
+        (",4750.50,", "address is missing"),
+    ],
+)
+def test_bad_line_is_named(row: str, message: str) -> None:
+    (_, problem) = refusal(CLEAN + row).split("\n")
+    assert problem.startswith("line 4: ")
+    assert message in problem
+
+
+def test_point_before_three_digits_is_decimal_only_with_three_stated_places() -> None:
+    assert read(f"to;amount\n{A};1.250", 3, is_stated=True)[0].amount == 1250
+    assert read(f"to;amount\n{A};0.250", 3)[0].amount == 250
+    for amount, decimals, is_stated in (
+        ("1.250", 3, False),
+        ("1,250", 3, True),
+        ("1.250", 2, True),
+    ):
+        with pytest.raises(mbi.UsageError, match="two readings"):
+            read(f"to;amount\n{A};{amount}", decimals, is_stated=is_stated)
+
+
+def test_number_after_an_amount_is_accepted_if_it_cannot_continue_it() -> None:
+    for text in (
+        f"to,amount,id\n{A},1250.00,250",
+        f"to,amount,year\n{A},1250,2031",
+        f"to;amount;id\n{A};1250;50",
+    ):
+        assert read(text)[0].amount == 125000
+
+
+def test_all_bad_lines_are_reported_with_the_numbers_that_a_spreadsheet_shows() -> None:
+    start = f'Wages\n\nname,to,amount\n"two\nlines",{A},1\n'
+    problems = refusal(start + "x,bob,1\n" * 25).split("\n")[1:]
+    assert [text.partition(":")[0] for text in problems[:-1]] == [f"line {n}" for n in range(5, 25)]
+    assert problems[-1] == "and 5 more"
+    assert read(start)[0].line == 4
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("", "no line has the headings"),
+        (f"{A},100\n", "no line has the headings"),
+        (CLEAN.encode("utf-16"), '"CSV UTF-8"'),
+        (CLEAN.encode("cp1252"), "line 2: 'Caf\ufffd wages' has a character in another encoding"),
+        ("to,amount\n\n", "no payments"),
+        (f"to,amount,address\n{A},1,{B}", 'more than one column "to" or "address"'),
+        (f"to,amount,memo,reference\n{A},1,a,b", 'more than one column "memo" or "reference"'),
+        (f"{C},100,\n{CLEAN}", "line 1: this payment is above the header"),
+        (f"{C};100\n{CLEAN}", "line 1: this payment is above the header"),
+        (
+            f'to,amount,name\n{A},1,"Al\n{B},2,Bo\n',
+            "line 2 has a quotation mark that is not closed",
+        ),
+        (f'to,amount\n{A},"1,25', "line 2 has a quotation mark that is not closed"),
+        (f'to,amount,name\n{A},1,"Al\n{B},2,Bo"\n', "line 2: a quotation mark is not closed"),
+        (f'name,to,amount\n"Al,{A},1\nBo",{B},2\n', "line 2: a quotation mark is not closed"),
+        (f"name,to,amount\nAl,{A},1\n{B},2\n", "line 3: the header has 3 cells"),
+        (f"{CLEAN}{'x' * 200_000}", "line 4 has"),
+    ],
+    ids=lambda value: value[:20],
+)
+def test_unusable_file_is_refused_with_its_cause(text: str | bytes, message: str) -> None:
+    assert message in refusal(text)
+
+
+def test_limits_on_size_and_payments(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert "larger than 32 MiB" in refusal(bytes(payment_list.LIST_BYTES_MAX + 1))
+    monkeypatch.setattr(payment_list, "PAYMENTS_MAX", 2)
+    assert len(read(FORMS["total"])) == 2
+    assert "more than 2 payments" in refusal(f"{CLEAN}{C},1,")
