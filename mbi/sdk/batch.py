@@ -86,7 +86,7 @@ class Batch:
         """The monotonic time at which the timeouts started, or 0."""
         self.progress_s = 0.0
         """The monotonic time at which a request was last settled, or 0."""
-        self.last_error: Exception | None = None
+        self.last_error: BaseException | None = None
         """The error of the latest parcel that has failed."""
         self._pool = pool
         self._count = 0
@@ -219,7 +219,9 @@ class Batch:
                     continue
                 try:
                     parcel.context.run(submission.sign, until_ms)
-                except Exception as error:  # An application's signer can raise anything.
+                except (KeyboardInterrupt, SystemExit):
+                    raise
+                except BaseException as error:  # A signer can even raise asyncio's cancellation.
                     parcel.error = error
                 self.signing_s = time.monotonic() - start_s
                 if self.has_slow_signer:

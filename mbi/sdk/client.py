@@ -366,7 +366,7 @@ class Client:
             case Gather(generators):
                 for steps in generators:
                     self._run(steps)
-            case Share(_, steps):
+            case Share(steps=steps):
                 return self._run(steps)
             case Deliver(parcel):
                 self._run(deliver_alone(self._pool, parcel))

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections import OrderedDict, deque
+from collections import OrderedDict, defaultdict, deque
 from collections.abc import Awaitable, Callable, Coroutine, Hashable
 from typing import Any, Final
 
@@ -29,6 +29,9 @@ PENDING_WEIGHT_MAX: Final = BLOCK_WEIGHT_MAX
 NEW_BATCHES_MAX: Final = 8
 """Limit on the batches that wait for their first response. Calls that arrive one by one then share
 batches too. A batch that is being retried does not count, so that it holds up no other call."""
+SHARED_READS_MAX: Final = 8
+"""Limit on the concurrent reads of one kind. Thousands of repeated calls each read the receipt of
+their original, and must leave connections for the batches."""
 
 
 class Merger:
@@ -47,6 +50,9 @@ class Merger:
         self._tasks: set[asyncio.Task[None]] = set()
         self._reads: dict[Hashable, list[asyncio.Future[Any]]] = {}
         """The callers of each shared read that has not started yet."""
+        self._read_slots: defaultdict[str, asyncio.Semaphore] = defaultdict(
+            lambda: asyncio.Semaphore(SHARED_READS_MAX)
+        )
         self._queues: OrderedDict[Address, deque[Parcel]] = OrderedDict()
         """The waiting parcels by sender, in the order in which the accounts take turns."""
         self._is_dispatching = False
@@ -57,16 +63,16 @@ class Merger:
         """Those of ``_batches`` that wait for their first response."""
         self._progress_s = 0.0
         """The monotonic time at which any call last made progress."""
-        self._last_error: Exception | None = None
+        self._last_error: BaseException | None = None
         """The latest error of a call since that time."""
 
     async def share(self, step: Share) -> Any:
         """Carry out a ``Share`` step."""
         caller = asyncio.get_running_loop().create_future()
-        if step.key not in self._reads:
-            self._reads[step.key] = []
+        callers = self._reads.setdefault((step.kind, step.subject), [])
+        if not callers:
             self._start(self._read(step))
-        self._reads[step.key].append(caller)
+        callers.append(caller)
         return await self._wait(caller)
 
     async def deliver(self, parcel: Parcel) -> None:
@@ -104,10 +110,14 @@ class Merger:
             future.cancel()
 
     async def _read(self, step: Share) -> None:
-        # A call that asks later gets another read, so that no answer is older than its question.
-        callers = self._reads.pop(step.key)
+        callers = self._reads[step.kind, step.subject]
         try:
-            result = await self._run(step.steps)
+            async with self._read_slots[step.kind]:
+                # A later call gets another read, so that no answer is older than its question.
+                del self._reads[step.kind, step.subject]
+                if all(caller.done() for caller in callers):
+                    return
+                result = await self._run(step.steps)
         except Exception as error:
             for caller in callers:
                 if not caller.done():
@@ -205,7 +215,7 @@ class Merger:
             return
         message = f"the request was not sent, because no call has made progress for {timeout_s:g} s"
         if isinstance(self._last_error, Unreachable):
-            message += f": {self._last_error}"
+            message += f"; another call has failed with: {self._last_error}"
         for sender, queue in list(self._queues.items()):
             while queue and queue[0].deadline <= now_s:
                 parcel = queue.popleft()

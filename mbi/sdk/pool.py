@@ -414,7 +414,7 @@ def _foreign_response(node: NodeUrl, call: Call, response: Response) -> _NodeFai
     elif response.status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE:
         advice = (
             "the request is too large for the proxy, so raise its limit to the node's 1 MiB "
-            "(client_max_body_size in nginx), or send fewer transactions at a time"
+            "(client_max_body_size in nginx), or give send_many fewer requests"
         )
     message = (
         f"{node} responded to {_describe(call)} with HTTP {response.status} and "

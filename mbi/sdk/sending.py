@@ -123,11 +123,11 @@ class Sender:
             except DecimalsUnknown as error:
                 asset = error.asset
             # This fills `self._pool.decimals`.
-            yield Share(("decimals", asset), queries.decimals(self._pool, asset))
+            yield Share("decimals", asset, queries.decimals(self._pool, asset))
 
 
 def _chain_id(pool: NodePool) -> Steps[str]:
-    chain_id: str = pool.chain_id or (yield Share("chain id", queries.chain_id(pool)))
+    chain_id: str = pool.chain_id or (yield Share("chain id", None, queries.chain_id(pool)))
     return chain_id
 
 
@@ -206,18 +206,24 @@ def _to_result(
     """Convert the answer that has settled a request."""
     if outcome["status"] == "finalized":
         if outcome.get("events") is None:  # The response had no room for them.
-            return (yield from queries.original_receipt(pool, transaction.id, replayed=False))
+            return (yield from _read_receipt(pool, transaction.id, replayed=False))
         return queries.to_receipt(outcome)
     if outcome["status"] == "duplicate":
         if not reads_original:
             return Receipt(id=outcome["original_id"], height=None, replayed=True)
-        return (yield from queries.original_receipt(pool, outcome["original_id"], replayed=True))
+        return (yield from _read_receipt(pool, outcome["original_id"], replayed=True))
     code = outcome["code"]
     if code == IdempotencyConflict.code:
         return queries.to_conflict(outcome)
     if outcome["status"] == "failed":
         return _to_failure(transaction, outcome)
     return TransactionRejected(f"{code}: {outcome['detail']}", code, transaction.id)
+
+
+def _read_receipt(pool: NodePool, transaction_id: str, *, replayed: bool) -> Steps[Receipt]:
+    steps = queries.original_receipt(pool, transaction_id, replayed=replayed)
+    receipt: Receipt = yield Share("receipt", (transaction_id, replayed), steps)
+    return receipt
 
 
 def _to_failure(transaction: Transaction, outcome: Json) -> TransactionFailed:
@@ -235,15 +241,20 @@ def _to_failure(transaction: Transaction, outcome: Json) -> TransactionFailed:
 
 
 def _raise_incomplete(
-    submissions: Sequence[Submission], error: Exception, proxy_error: str
+    submissions: Sequence[Submission], error: BaseException, proxy_error: str
 ) -> NoReturn:
     """Raise the error of a call that ends before all its requests have a result."""
+    if not isinstance(error, Exception):
+        raise error
     unresolved = [item for item in submissions if item.result is None]
-    ids = [item.transaction.id for item in unresolved if item.may_be_accepted]
+    # Only the node's word says that a replaced transaction has had no effect.
+    ids = [item.transaction.id for item in unresolved if item.may_be_accepted or item.is_replaced]
     has_nothing_happened = not ids and len(unresolved) == len(submissions)
     if has_nothing_happened:
         raise error  # The outcome is known, so the cause itself is the most useful error.
-    if len(submissions) == 1 and ids:
+    if len(submissions) == 1 and _lacks_events(submissions[0]):
+        summary = f"transaction {ids[0]} has succeeded, but its events could not be read"
+    elif len(submissions) == 1 and ids:
         summary = f"the outcome of transaction {ids[0]} is unknown"
     else:
         summary = f"{len(unresolved)} of {len(submissions)} requests have no result yet"

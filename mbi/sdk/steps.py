@@ -118,10 +118,12 @@ class Gather(Struct, frozen=True):
 class Share(Struct, frozen=True):
     """The step that runs a generator which only reads, and whose value is the step's result.
 
-    The asyncio client runs one generator for all calls that yield the same key at the same time.
+    The asyncio client runs one generator for all calls that read the same subject at the same time,
+    and only a few generators of one kind at once.
     """
 
-    key: Hashable
+    kind: str
+    subject: Hashable
     steps: Steps[Any]
 
 

@@ -47,9 +47,10 @@ class Submission(Struct, kw_only=True, eq=False):
     """The signing keys. There are none if the caller has passed in a signed transaction."""
     needs_signing: bool = False
     """Whether a new transaction must be signed: at first, and after the previous one expired."""
-    times_signed: int = 0
     may_be_accepted: bool = False
     """Whether any node has accepted the current transaction, or may have done so."""
+    is_replaced: bool = False
+    """Whether a transaction was given up because a node said that it had expired."""
     outcome: Json | None = None
     """The node's answer that has settled the request."""
     result: Result | None = None
@@ -75,7 +76,6 @@ class Submission(Struct, kw_only=True, eq=False):
         """Replace the transaction by a signed one, with a new nonce and this expiry time."""
         self.transaction = self.transaction.signed_anew(until_ms, self.signers)
         self.needs_signing = False
-        self.times_signed += 1
 
     def record(self, answer: Json) -> None:
         """Settle the request, mark it for signing, or leave it to be submitted again."""
@@ -92,10 +92,10 @@ class Submission(Struct, kw_only=True, eq=False):
     def _record_expiry(self, answer: Json) -> None:
         # If the request was already signed again, and the new transaction expired before any node
         # accepted it, the local clock must be wrong. Signing once more would not help.
-        is_clock_wrong = self.times_signed > 1 and not self.may_be_accepted
+        is_clock_wrong = self.is_replaced and not self.may_be_accepted
         self.may_be_accepted = False  # An expired transaction can never be executed.
         if self.signers and self.transaction.idempotency_key and not is_clock_wrong:
-            self.needs_signing = True
+            self.needs_signing = self.is_replaced = True
         else:
             self.outcome = answer
 
@@ -129,7 +129,7 @@ class Parcel(Struct, kw_only=True, eq=False):
     caller: Caller | None = None
     deadline: float = 0.0
     """The monotonic time at which to give up. Signing and each outcome extend it."""
-    error: Exception | None = None
+    error: BaseException | None = None
     """The reason why some submissions will get no outcome."""
     last_status: str = ""
     """The status in the latest answer that has settled nothing."""

@@ -128,7 +128,7 @@ def test_limits_fit_those_of_a_node() -> None:
     assert batch.BATCH_BYTES_MAX + 5 * (batch.BATCH_TRANSACTIONS_MAX + 1) < BODY_BYTES_MAX
     assert TRANSACTION_WEIGHT_MAX <= batch.ACCOUNT_WEIGHT_MAX <= SENDER_WEIGHT_MAX
     assert merging.PENDING_WEIGHT_MAX <= ADMISSION_LIMIT_MIN
-    assert merging.NEW_BATCHES_MAX < REQUESTS_MAX
+    assert merging.NEW_BATCHES_MAX + merging.SHARED_READS_MAX < REQUESTS_MAX
 
 
 async def test_calls_of_all_accounts_share_one_batch_and_their_reads(
@@ -168,9 +168,12 @@ async def test_call_does_not_use_a_status_that_was_requested_before_it(
     assert node.paths.count("/v1/status") == 2
 
 
-async def test_each_call_keeps_its_own_result(node: BatchNode, client: mbi.AsyncClient) -> None:
+@pytest.mark.parametrize("refusal", [PermissionError, asyncio.CancelledError])
+async def test_each_call_keeps_its_own_result(
+    node: BatchNode, client: mbi.AsyncClient, refusal: type[BaseException]
+) -> None:
     def refuse() -> None:
-        raise PermissionError
+        raise refusal
 
     node.answers = {
         "fails": {"status": "failed", "code": "insufficient_balance", "operation_index": 0},
@@ -181,7 +184,7 @@ async def test_each_call_keeps_its_own_result(node: BatchNode, client: mbi.Async
     stuck = [pay(client, "stuck"), pay(client, "foreign")]
     calls = [pay(client, "refused", WatchedSigner(ALICE, refuse))]
     calls += [pay(client, memo) for memo in ("fails", "rejected", "paid")]
-    expected = [PermissionError, mbi.TransactionFailed, mbi.TransactionRejected, mbi.Receipt]
+    expected = [refusal, mbi.TransactionFailed, mbi.TransactionRejected, mbi.Receipt]
     assert await results(*calls) == expected
     node.answers = {}
     assert await results(*stuck) == [mbi.Receipt] * 2
@@ -201,6 +204,29 @@ async def test_stuck_batches_hold_up_no_other_call(
     await pay(client, "paid")
     node.answers = {}
     await asyncio.gather(*stuck)
+
+
+async def test_replays_that_read_their_originals_hold_up_no_other_call(
+    node: BatchNode, client: mbi.AsyncClient
+) -> None:
+    originals = [f"{number:064}" for number in range(2 * REQUESTS_MAX)]
+    gate = threading.Event()
+
+    def delay_lookups(path: str) -> None:
+        if path.removeprefix("/v1/transactions/") in originals:
+            gate.wait(DEADLINE_S)
+
+    for id_ in originals:
+        node.answers[id_] = {"status": "duplicate", "original_id": id_}
+        node.documents[f"/v1/transactions/{id_}"] = {"id": id_, "status": "unknown"}
+    node.intercept = delay_lookups
+    replays = asyncio.gather(*(pay(client, id_) for id_ in 2 * originals))
+    await until(lambda: f"/v1/transactions/{originals[0]}" in node.paths)
+    await pay(client, "paid")
+    assert not replays.done()
+    gate.set()
+    assert [receipt.id for receipt in await replays] == 2 * originals
+    assert node.paths.count(f"/v1/transactions/{originals[0]}") == 1
 
 
 async def test_lost_response_leaves_every_call_of_the_batch_unknown(node: BatchNode) -> None:

@@ -29,7 +29,7 @@ def semicolons(first: str, second: str) -> str:
     return f"to;amount;memo\n{A};{first};Café wages\n{B};{second};May\n"
 
 
-FORMS = {
+FORMS: dict[str, str | bytes] = {
     "clean": CLEAN,
     "byte-order mark": "\ufeff" + CLEAN,
     "Windows line ends": CLEAN.replace("\n", "\r\n"),
