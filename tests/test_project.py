@@ -38,9 +38,10 @@ RELATIVE_LINK = re.compile(r"\]\((?!https?:)([^)#\s]*)#?([^)\s]*)\)")
 DOCUMENT_PATH = re.compile(r"(?<![\w/.-])(docs/[\w./-]*\w)(?:#([\w-]+))?")
 
 
-def test_vendored_files_have_their_documented_checksums() -> None:
-    page = (ROOT / "CONTRIBUTING.md").read_text()
-    named = dict(re.findall(r"^\| ([\w./-]+) \| .* \| ([0-9a-f]{64}) \|$", page, re.MULTILINE))
+def test_vendored_files_have_the_checksums_of_the_manifest() -> None:
+    manifest = (ROOT / "vendored.sha256").read_text()
+    entries = re.findall(r"^([0-9a-f]{64})  (\S+)$", manifest, re.MULTILINE)
+    named = {name: checksum for checksum, name in entries}
     assert named
     assert named == {name: sha256((ROOT / name).read_bytes()).hexdigest() for name in named}
 

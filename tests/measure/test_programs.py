@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -43,6 +44,12 @@ def test_a_built_chain_serves_both_measurements(tmp_path: Path) -> None:
 def test_a_start_is_not_measured_with_several_validators(tmp_path: Path) -> None:
     measure("large_chain build --accounts 1 --keys 0 --validators 2", tmp_path / "chain")
     assert "--validators 1" in measure("large_chain start", tmp_path / "chain", code=2)
+
+
+def test_clients_are_compared_with_the_benchmark() -> None:
+    ways = ["send_many", "tasks", "loop", *(["javascript"] if shutil.which("node") else [])]
+    report = measure(f"clients --seconds 3 {' '.join(ways)}")
+    assert [line.split()[0] for line in report.splitlines()] == ["benchmark", *ways]
 
 
 def test_weights_measures_every_case(

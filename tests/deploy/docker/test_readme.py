@@ -71,9 +71,10 @@ def identifier_of(text: str) -> str:
 
 def test_readme_commands_work_as_described(shell: Shell) -> None:
     """The network survives one stopped validator, halts with two, resumes, and is removed."""
-    faults = "".join(blocks("README.md", "Docker Compose")).splitlines()
+    up, ready, send = "".join(blocks("README.md", "Docker Compose")).splitlines()
+    faults, post_payment = blocks(GUIDE, "Rehearsing faults")
     tools = "".join(blocks(GUIDE, "The Compose network")).splitlines()
-    up, ready, send, stop_one, again, stop_two, show_missing, start, resumed = faults
+    stop_one, again, stop_two, show_missing, start, resumed = faults.splitlines()
     new_account, pay, statement, bench, down = tools
     network = shell.network
     shell(up)
@@ -95,7 +96,6 @@ def test_readme_commands_work_as_described(shell: Shell) -> None:
     shell(start)
     assert json.loads(shell(resumed))["ready"] is True
 
-    (post_payment,) = blocks(GUIDE, "Rehearsing faults")
     posted = json.loads(shell(post_payment))
     assert posted["status"] == "finalized"
 
