@@ -55,6 +55,11 @@ export function validateKeys(value, names, path) {
   }
 }
 
+/** JavaScript ignores surplus arguments, and one of them could hold an idempotency key. */
+export function rejectSurplus(surplus, usage) {
+  if (surplus.length > 0) throw new MbiError("invalid_field", `too many arguments; use ${usage}`);
+}
+
 /**
  * Copy JSON data before a call first waits, because the caller may then reuse its objects. Unlike
  * `structuredClone`, this also copies a proxy. An instance of a class is returned unchanged.
@@ -71,6 +76,7 @@ const utf8Decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 // --- Bytes and hashes ----------------------------------------------------------------------------
 
 const DOMAIN_TAG_BYTES = 16;
+const HEX_DIGITS = "0123456789abcdef";
 
 /**
  * Hash with WebCrypto if it is available, and with the bundled implementation otherwise.
@@ -82,7 +88,7 @@ export async function digest(algorithm, bytes) {
   const { sha256, sha512 } = await import("./vendor/sha2.js");
   return algorithm === "SHA-256" ? sha256(bytes) : sha512(bytes);
 }
-// Signing in mbi.js and verifying in verify.js both need this fallback.
+// Signing in keys.js and verifying in verify.js both need this fallback.
 hashes.sha512Async = (bytes) => digest("SHA-512", bytes);
 
 /**
@@ -92,7 +98,12 @@ hashes.sha512Async = (bytes) => digest("SHA-512", bytes);
  */
 export function hex(bytes) {
   expect(bytes instanceof Uint8Array, "bytes", "a Uint8Array", bytes);
-  return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
+  const codes = new Uint8Array(2 * bytes.length);
+  for (let index = 0; index < bytes.length; index += 1) {
+    codes[2 * index] = HEX_DIGITS.charCodeAt(bytes[index] >> 4);
+    codes[2 * index + 1] = HEX_DIGITS.charCodeAt(bytes[index] & 15);
+  }
+  return utf8Decoder.decode(codes);
 }
 
 /** Return whether a value is a string of pairs of lower-case hex digits. */
@@ -107,8 +118,11 @@ export function isHex(value) {
  */
 export function unhex(digits) {
   expect(isHex(digits), "hex", "pairs of lower-case hex digits", digits);
-  const pairs = digits.match(/../g) ?? [];
-  return Uint8Array.from(pairs, (pair) => parseInt(pair, 16));
+  const bytes = new Uint8Array(digits.length / 2);
+  for (let index = 0; index < bytes.length; index += 1) {
+    bytes[index] = parseInt(digits.slice(2 * index, 2 * index + 2), 16);
+  }
+  return bytes;
 }
 
 function concat(parts) {
@@ -176,7 +190,7 @@ const STRING = { fixedCode: 0xa0, fixedLimit: 32, codes: { 1: 0xd9, 2: 0xda, 4: 
 
 /** Encode an integer, or the length that precedes a binary, an array or a string. */
 function packNumber(value, { fixedCode, fixedLimit, codes }) {
-  if (value < fixedLimit) return Uint8Array.of(fixedCode + Number(value));
+  if (value < fixedLimit) return [fixedCode + Number(value)];
   const digits = BigInt(value).toString(16);
   const width = [1, 2, 4, 8].find((bytes) => codes[bytes] && digits.length <= 2 * bytes);
   return concat([[codes[width]], unhex(digits.padStart(2 * width, "0"))]);
@@ -186,7 +200,7 @@ function packInteger(value) {
   const isExact = typeof value === "bigint" || Number.isSafeInteger(value);
   const isValid = isExact && value >= -1 && value <= UINT64_MAX;
   expect(isValid, "value", "an exact integer from -1 to 2^64 - 1", value);
-  return value < 0 ? Uint8Array.of(MINUS_ONE) : packNumber(value, INTEGER);
+  return value < 0 ? [MINUS_ONE] : packNumber(value, INTEGER);
 }
 
 /**
@@ -196,16 +210,30 @@ function packInteger(value) {
  * @returns {Uint8Array}
  */
 export function pack(value) {
-  if (value === null) return Uint8Array.of(NIL);
-  if (typeof value === "boolean") return Uint8Array.of(value ? TRUE : FALSE);
-  if (typeof value === "number" || typeof value === "bigint") return packInteger(value);
-  if (value instanceof Uint8Array) return concat([packNumber(value.length, BINARY), value]);
-  if (Array.isArray(value))
-    return concat([packNumber(value.length, ARRAY), ...Array.from(value, pack)]);
-  const isText = typeof value === "string" && !LONE_SURROGATE.test(value);
-  expect(isText, "value", "null, a boolean, an integer, Unicode text, bytes or an array", value);
-  const bytes = utf8Encoder.encode(value);
-  return concat([packNumber(bytes.length, STRING), bytes]);
+  const parts = [];
+  appendPacked(parts, value);
+  return concat(parts);
+}
+
+/** Append the parts of a value's encoding to a list. Joining them only once is much faster. */
+function appendPacked(parts, value) {
+  if (value === null) {
+    parts.push([NIL]);
+  } else if (typeof value === "boolean") {
+    parts.push([value ? TRUE : FALSE]);
+  } else if (typeof value === "number" || typeof value === "bigint") {
+    parts.push(packInteger(value));
+  } else if (value instanceof Uint8Array) {
+    parts.push(packNumber(value.length, BINARY), value);
+  } else if (Array.isArray(value)) {
+    parts.push(packNumber(value.length, ARRAY));
+    for (const item of value) appendPacked(parts, item);
+  } else {
+    const isText = typeof value === "string" && !LONE_SURROGATE.test(value);
+    expect(isText, "value", "null, a boolean, an integer, Unicode text, bytes or an array", value);
+    const bytes = utf8Encoder.encode(value);
+    parts.push(packNumber(bytes.length, STRING), bytes);
+  }
 }
 
 const malformed = (message) => new MbiError("malformed_encoding", message);
@@ -286,8 +314,8 @@ function polymod(groups) {
   for (const group of [...EXPANDED_PREFIX, ...groups]) {
     const top = checksum >>> 25;
     checksum = ((checksum & 0x1ffffff) << 5) ^ group;
-    for (const [bit, generator] of GENERATORS.entries()) {
-      if ((top >>> bit) & 1) checksum ^= generator;
+    for (let bit = 0; bit < GENERATORS.length; bit += 1) {
+      if ((top >>> bit) & 1) checksum ^= GENERATORS[bit];
     }
   }
   return checksum >>> 0;
@@ -325,7 +353,7 @@ export function formatAddress(bytes) {
 export function parseAddress(address, path = "address") {
   expect(typeof address === "string", path, "an address mbi1...", address);
   const characters = address.slice(ADDRESS_PREFIX.length);
-  const groups = Array.from(characters, (character) => ALPHABET.indexOf(character));
+  const groups = characters.split("").map((character) => ALPHABET.indexOf(character));
   const isValid =
     address.startsWith(ADDRESS_PREFIX) &&
     groups.length === DATA_CHARACTERS + CHECKSUM_CHARACTERS &&
@@ -338,6 +366,11 @@ export function parseAddress(address, path = "address") {
 }
 
 // --- Values of the wire schema -------------------------------------------------------------------
+
+// Types in the notation of `GET /v1/schema`, for values that are not operations.
+export const integer = (minimum, maximum) => ({ kind: "integer", minimum, maximum });
+export const list = (item, length) => ({ kind: "list", item, min_length: 1, max_length: length });
+export const BYTES_32 = { kind: "bytes", max_length: 32 };
 
 const DECIMAL = /^(0|[1-9][0-9]{0,19})$/;
 const AMOUNT_MEANING = 'in minor units (with two decimals, 12.50 is "1250")';

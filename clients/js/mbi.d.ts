@@ -62,11 +62,22 @@ export interface SigningOptions {
   validForMs?: number;
   /** Public text that matches `[A-Za-z0-9][A-Za-z0-9._:/-]{0,63}`, such as an invoice number. */
   idempotencyKey?: string;
+  /** Skip the check of a hash lock's claim. A claim that fails still publishes the secret. */
+  secretIsPublic?: boolean;
 }
 
-export interface SendingOptions extends SigningOptions {
-  /** Send the secret of a hash lock even if the claim may fail, which publishes the secret. */
-  secretIsPublic?: boolean;
+export type SendingOptions = SigningOptions;
+
+export interface ClientOptions {
+  /** Refuse to sign for any other chain. */
+  chainId?: string;
+  /** Limits each request, and the time for which `send` retries. The default is 30 seconds. */
+  timeoutMs?: number;
+  /**
+   * Measure a transaction's expiry on the clock of a development network. This lets the node choose
+   * how long a signature stays valid, so never use it with real assets.
+   */
+  development?: boolean;
 }
 
 /** A type as `GET /v1/schema` describes it. */
@@ -96,7 +107,7 @@ export class MbiError extends Error {
 }
 
 export class Client {
-  constructor(url: string, options?: { chainId?: string; timeoutMs?: number });
+  constructor(url: string, options?: ClientOptions);
   /** The base URL, without credentials. */
   readonly url: string;
   request<Response = unknown>(path: string, body?: unknown): Promise<Response>;
@@ -107,8 +118,8 @@ export class Client {
     operations: readonly Operation[],
     options?: SigningOptions,
   ): Promise<SignedTransaction>;
-  /** This does not protect the secret of a hash lock. Use `send` for a claim. */
-  submit(signed: SignedTransaction): Promise<Outcome>;
+  /** This does not check the claim of a hash lock. It compares the outcome with `id`, if given. */
+  submit(signed: { id?: string; tx: string }): Promise<Outcome>;
   send(
     key: Key | Signer,
     sender: string,

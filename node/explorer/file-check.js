@@ -1,6 +1,6 @@
 // Checks a file that the user chooses or drops, so that a verdict is never shown for another file.
 import { html, useLayoutEffect, useRef, useState } from "./vendor/preact-htm.js";
-import { hashFile } from "./client/mbi.js";
+import { hashFile } from "./client/codec.js";
 
 const NO_FILE = "Nothing was checked, because no file was dropped. Save a link as a file first.";
 const SEVERAL_FILES = "Nothing was checked, because several files were dropped. Drop one at a time.";

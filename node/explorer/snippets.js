@@ -37,7 +37,8 @@ print(client.account(key).pay(bob, "12.50", "issuer/MYR", idempotency_key="invoi
 const javascript = (url, recipient) => `\
 import { Client, newKey } from "mbi-client";
 
-const client = new Client("${url}");
+// Leave out the option development on any network with real assets.
+const client = new Client("${url}", { development: true });
 const key = await newKey();
 await client.request("/dev/faucet", { public_key: key.publicKey, amount: "10000" });
 

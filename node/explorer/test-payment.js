@@ -5,7 +5,7 @@ import { Client, newKey } from "./client/mbi.js";
 
 /** Fund this browser's test account from the faucet, pay bob, and return the payment's outcome. */
 export async function sendTestPayment() {
-  const client = new Client(NODE_URL);
+  const client = new Client(NODE_URL, { development: true });
   const secret = localStorage.getItem("test-key");
   const key = await (secret === null ? newKey() : newKey(secret));
   localStorage.setItem("test-key", key.secret);

@@ -89,7 +89,9 @@ test("without the global crypto object, the error names the Node.js version", as
   const { engines } = readJson(new URL("../../clients/js/package.json", import.meta.url));
   const message = new RegExp(`Node.js ${engines.node.replace(">=", "")} or later`);
   await assert.rejects(newKey(), { code: "unsupported_runtime", message });
-  await assert.rejects(client.sign(key, key.address, []), { code: "unsupported_runtime", message });
+  const payment = { type: "transfer", to: key.address, asset: "issuer/MYR", amount: "1" };
+  const signing = client.sign(key, key.address, [payment]);
+  await assert.rejects(signing, { code: "unsupported_runtime", message });
 });
 
 test("no request may be answered from a cache", async (context) => {

@@ -34,7 +34,7 @@ export function startLocalnet(after, { retentionS } = {}) {
   after(() => mbi("localnet", "stop"));
   mbi("localnet", "start");
 
-  const client = new Client(url);
+  const client = new Client(url, { development: true });
   function keyOf(name) {
     const { d: seed } = createPrivateKey(readFileSync(`${keys}/${name}.pem`)).export({ format: "jwk" });
     return newKey(Buffer.from(seed, "base64url").toString("hex"));

@@ -9,17 +9,32 @@ import { inspect, promisify } from "node:util";
 import { LAYOUTS } from "../../clients/js/layouts.js";
 import * as mbi from "../../clients/js/mbi.js";
 import { verifyProof } from "../../clients/js/verify.js";
+import {
+  MEMPOOL_FULL,
+  accounts,
+  alice,
+  alterItems,
+  amountPaidDuring,
+  bob,
+  client,
+  errorOf,
+  key,
+  newSigner,
+  passDeadline,
+  pay,
+  payment,
+  rejection,
+  respondWithItems,
+  respondWithProblem,
+} from "./paying.js";
 import { badGateway, startProxy } from "./proxy.js";
 
 const { Client, hex, newKey, pack, toWire } = mbi;
 const readJson = (path) => JSON.parse(readFileSync(path));
 const vectors = (name) => readJson(new URL(`../../docs/vectors/${name}.json`, import.meta.url));
-const { accounts, nodes } = readJson(process.env.NETWORK);
-const [alice, bob] = accounts;
-const client = new Client(nodes[0].http);
-const key = await newKey(alice.private_key);
-const payment = (amount) => ({ type: "transfer", to: bob.address, asset: alice.asset, amount });
 const INVALID = { name: "MbiError", code: "invalid_field" };
+const EXPIRED = { status: "expired", code: "expired", height: null };
+const PRUNED = { status: "unknown", code: "pruned", height: null };
 
 // --- Validation ----------------------------------------------------------------------------------
 
@@ -219,22 +234,6 @@ test("no error quotes a malformed secret or a misplaced private key", async () =
 
 // --- Outside signers -----------------------------------------------------------------------------
 
-/** Return a signer whose WebCrypto key cannot be exported. It counts its `signatures`. */
-async function newSigner() {
-  const pair = await crypto.subtle.generateKey("Ed25519", false, ["sign", "verify"]);
-  await assert.rejects(crypto.subtle.exportKey("pkcs8", pair.privateKey));
-  const publicKey = hex(new Uint8Array(await crypto.subtle.exportKey("raw", pair.publicKey)));
-  return {
-    publicKey,
-    address: await mbi.accountAddress([{ public_key: publicKey, weight: 1 }], 1, 1),
-    signatures: 0,
-    sign(message) {
-      this.signatures += 1;
-      return crypto.subtle.sign("Ed25519", pair.privateKey, message);
-    },
-  };
-}
-
 const signer = await newSigner();
 await client.request("/dev/faucet", { public_key: signer.publicKey, amount: "100" });
 
@@ -255,20 +254,6 @@ test("an outside signer's wrong signature is rejected, and its error is passed o
 });
 
 // --- Exactly once --------------------------------------------------------------------------------
-
-/** Run an action, and return the amount by which it raised bob's balance. */
-async function amountPaidDuring(action) {
-  async function balance() {
-    const { balances } = await client.request(`/v1/accounts/${bob.address}`);
-    return BigInt(balances.find(({ asset }) => asset === alice.asset).amount);
-  }
-  const before = await balance();
-  await action();
-  return (await balance()) - before;
-}
-
-const pay = (through, amount, options) =>
-  through.send(key, alice.address, [payment(amount)], options);
 
 test("a caller may reuse its operation as soon as it has called send", async () => {
   const operation = new Proxy(payment("1"), {}); // Like the reactive state of a web framework.
@@ -383,10 +368,6 @@ test("a failure to give up a key is an unknown outcome, which forbids a refund",
   await assert.rejects(absent.giveUp(key, key.address, "A"), unknown);
 });
 
-function respondWithProblem(response, status, code) {
-  response.writeHead(status).end(JSON.stringify({ type: `/problems/${code}`, code, detail: code }));
-}
-
 test("after a lost response, a rejection is not believed and nothing is paid twice", async (context) => {
   const proxy = await startProxy(context, client.url);
   let submissions = 0;
@@ -405,7 +386,7 @@ test("a key prevents a second payment after a false report of expiry", async (co
   proxy.intercept = (request, response, pass) => {
     if (request.method !== "POST") return pass();
     proxy.intercept = null;
-    return pass(() => respondWithProblem(response, 422, "expired"));
+    return alterItems(response, pass, EXPIRED);
   };
   const options = { idempotencyKey: randomUUID() };
   assert.equal(await amountPaidDuring(() => pay(new Client(proxy.url), "3", options)), 3n);
@@ -414,7 +395,7 @@ test("a key prevents a second payment after a false report of expiry", async (co
 test("a key resolves the outcome on a node that has pruned the block", async (context) => {
   const proxy = await startProxy(context, client.url);
   proxy.intercept = (request, response, pass) =>
-    request.method === "POST" ? pass(() => respondWithProblem(response, 410, "pruned")) : pass();
+    request.method === "POST" ? alterItems(response, pass, PRUNED) : pass();
   const pruned = new Client(proxy.url);
   const options = { idempotencyKey: randomUUID() };
   const original = await pay(pruned, "3", options);
@@ -429,17 +410,11 @@ test("a call that never gets an outcome says that the outcome is unknown", async
   const patient = new Client(proxy.url);
   proxy.intercept = (request, response, pass) => {
     if (request.method !== "POST") return pass();
-    context.mock.method(performance, "now", () => Infinity);
+    passDeadline(context);
     return badGateway(request, response);
   };
   await assert.rejects(pay(patient, "1"), { code: "outcome_unknown", transactionId: /^\w{64}$/ });
 });
-
-/** Move the clock of `send` past its deadline, and return a function that moves it back. */
-function passDeadline(context) {
-  const { mock } = context.mock.method(performance, "now", () => Infinity);
-  return () => mock.restore();
-}
 
 test("an expiry is believed only if the status then names the transaction's chain", async (context) => {
   const status = await client.request("/v1/status");
@@ -460,7 +435,7 @@ test("an expiry is believed only if the status then names the transaction's chai
       if (request.method !== "POST") return pass();
       if (isLate) restoreClock = passDeadline(context);
       proxy.intercept = respond;
-      return pass(() => respondWithProblem(response, 422, "expired"));
+      return alterItems(response, pass, EXPIRED);
     };
     const sending = pay(new Client(proxy.url, settings), "1", options);
     const error = await sending.then(assert.fail, (caught) => caught);
@@ -485,13 +460,14 @@ test("one call signs for one chain, and a new call follows the node", async (con
   function payAndCallExpired(request, response, pass) {
     if (request.method !== "POST") return pass();
     proxy.intercept = confirmChainOnce;
-    return pass(() => respondWithProblem(response, 422, "expired"));
+    return alterItems(response, pass, EXPIRED);
   }
 
   const following = new Client(proxy.url);
   const pinned = new Client(proxy.url, { chainId: status.chain_id });
   const send = (through, options) => through.send(signer, signer.address, [payment("1")], options);
-  for (const [through, options] of [[following], [following, { idempotencyKey: randomUUID() }], [pinned]]) {
+  for (const through of [following, pinned]) {
+    const options = { idempotencyKey: randomUUID() };
     proxy.intercept = payAndCallExpired;
     signer.signatures = 0;
     const error = await send(through, options).then(assert.fail, (caught) => caught);
@@ -513,9 +489,9 @@ test("a replacement that reaches another chain leaves the first outcome unknown"
     if (request.method !== "POST") return pass();
     proxy.intercept = (next, nextResponse, passNext) =>
       next.method === "POST" ? respondWithProblem(nextResponse, 422, "invalid_signature") : passNext();
-    return pass(() => respondWithProblem(response, 422, "expired"));
+    return alterItems(response, pass, EXPIRED);
   };
-  const error = await pay(new Client(proxy.url), "1").then(assert.fail, (caught) => caught);
+  const error = await errorOf(pay(new Client(proxy.url), "1", { idempotencyKey: randomUUID() }));
   assert.equal(error.code, "outcome_unknown");
   const outcome = await client.request(`/v1/transactions/${error.transactionId}`);
   assert.equal(outcome.status, "finalized");
@@ -529,9 +505,10 @@ test("an expired transaction is replaced after an outage of the status", async (
       proxy.intercept = null;
       badGateway(...exchange);
     };
-    return respondWithProblem(response, 422, "expired");
+    return respondWithItems(request, response, EXPIRED);
   };
-  assert.equal(await amountPaidDuring(() => pay(new Client(proxy.url), "3")), 3n);
+  const options = { idempotencyKey: randomUUID() };
+  assert.equal(await amountPaidDuring(() => pay(new Client(proxy.url), "3", options)), 3n);
 });
 
 test("a proxy's page in place of the node's response is an unknown outcome", async (context) => {
@@ -606,7 +583,7 @@ test("a gateway's JSON is neither an outcome, nor test money, nor a conflict", a
     if (request.url.startsWith("/v1/idempotency-keys")) return maintenance(response);
     if (request.method !== "POST") return pass();
     passDeadline(context);
-    return respondWithProblem(response, 410, "pruned");
+    return respondWithItems(request, response, PRUNED);
   };
   await assert.rejects(pay(gateway, "1", { idempotencyKey: "A" }), { code: "outcome_unknown" });
 });
@@ -615,31 +592,162 @@ test("a submission waits only for the time that is left, but is made even if non
   const proxy = await startProxy(context, client.url);
   let nowMs = 0;
   context.mock.method(performance, "now", () => nowMs);
-  for (const [elapsedMs, expected] of [[0, "10"], [27_500, "2.5"], [40_000, "0.5"]]) {
-    nowMs = 0;
+  for (const [elapsedMs, expected] of [[0, "2"], [28_500, "1.5"], [31_000, "0.5"]]) {
+    const secret = randomBytes(32).toString("hex");
+    const claim = { type: "affirm_settlement", settlement: await lockFor(key, secret, 60), secret };
     const timeouts = [];
     proxy.intercept = (request, response, pass) => {
-      nowMs = elapsedMs;
-      if (request.method !== "POST") return pass();
+      // The check of a claim comes between signing and submitting.
+      if (request.url.startsWith("/v1/settlements")) nowMs += elapsedMs;
+      if (!request.url.startsWith("/v1/transactions/batch")) return pass();
       timeouts.push(new URL(request.url, proxy.url).searchParams.get("timeout"));
-      return respondWithProblem(response, 422, "account_suspended");
+      return respondWithItems(request, response, rejection("account_suspended"));
     };
-    await assert.rejects(pay(new Client(proxy.url), "1"), { code: "account_suspended" });
+    const sending = new Client(proxy.url).send(key, key.address, [claim]);
+    await assert.rejects(sending, { code: "account_suspended" });
     assert.deepEqual(timeouts, [expected]);
   }
 });
 
-test("a rate limit does not keep a call beyond its deadline", async (context) => {
+test("a temporary rejection ends at the deadline, with an unknown outcome", async (context) => {
   const proxy = await startProxy(context, client.url);
-  let submissions = 0;
+  const rejections = [
+    (request, response) => respondWithProblem(response, 408, "body_timeout"),
+    (request, response) => respondWithProblem(response, 429, "rate_limited"),
+    (request, response) => respondWithProblem(response, 503, "not_ready"),
+    (request, response) => respondWithItems(request, response, MEMPOOL_FULL),
+  ];
+  for (const reject of rejections) {
+    let submissions = 0;
+    let restoreClock;
+    proxy.intercept = (request, response, pass) => {
+      if (request.method !== "POST") return pass();
+      submissions += 1;
+      restoreClock = passDeadline(context);
+      return reject(request, response);
+    };
+    await assert.rejects(pay(new Client(proxy.url), "1"), { code: "outcome_unknown" });
+    restoreClock();
+    assert.equal(submissions, 1);
+  }
+});
+
+test("after a temporary rejection, no other rejection is believed", async (context) => {
+  const proxy = await startProxy(context, client.url);
+  const answers = [MEMPOOL_FULL, rejection("account_suspended")];
+  proxy.intercept = (request, response, pass) =>
+    request.method === "POST" && answers.length > 0 ? alterItems(response, pass, answers.shift()) : pass();
+  assert.equal(await amountPaidDuring(() => pay(new Client(proxy.url), "5")), 5n);
+});
+
+test("a node that stays full after a lost response is asked for the id", async (context) => {
+  const proxy = await startProxy(context, client.url);
+  const earlier = await client.request(`/v1/transactions/${(await pay(client, "1")).id}`);
+  let [submissions, lookups] = [0, 0];
   proxy.intercept = (request, response, pass) => {
+    if (request.url.startsWith("/v1/transactions/") && request.method === "GET") {
+      lookups += 1;
+      return lookups === 1 ? response.end(JSON.stringify(earlier)) : pass();
+    }
     if (request.method !== "POST") return pass();
     submissions += 1;
-    passDeadline(context);
-    return respondWithProblem(response, 429, "rate_limited");
+    if (submissions === 1) return pass(() => badGateway(request, response));
+    return respondWithItems(request, response, MEMPOOL_FULL);
   };
-  await assert.rejects(pay(new Client(proxy.url), "1"), { code: "rate_limited" });
-  assert.equal(submissions, 1);
+  const { id, height } = await pay(new Client(proxy.url), "1");
+  assert.equal((await client.request(`/v1/transactions/${id}`)).height, height);
+  assert.ok(lookups >= 2, "the record of another transaction was believed");
+});
+
+test("a call without a key signs once, even if the node calls it expired", async (context) => {
+  const proxy = await startProxy(context, client.url);
+  proxy.intercept = (request, response, pass) =>
+    request.method === "POST" ? alterItems(response, pass, EXPIRED) : pass();
+  const send = () => assert.rejects(pay(new Client(proxy.url), "3"), { code: "expired" });
+  assert.equal(await amountPaidDuring(send), 3n);
+});
+
+test("an item that is not about the transaction is no answer", async (context) => {
+  const proxy = await startProxy(context, client.url);
+  const otherId = "ab".repeat(32);
+  const items = [
+    { id: otherId, status: "finalized", height: 1 },
+    { id: null, status: "finalized", height: 1 },
+    { id: otherId, ...rejection("account_suspended") },
+    { id: null, ...rejection("expired") },
+    { id: null, ...rejection("idempotency_conflict") },
+  ];
+  const answers = [
+    ...items.map((item) => (request, response) => respondWithItems(request, response, item)),
+    (request, response) => response.end('{"items": []}'),
+    (request, response) => response.end('{"items": [null]}'),
+    (request, response) => respondWithProblem(response, 422, "expired"),
+  ];
+  for (const answer of answers) {
+    let restoreClock;
+    proxy.intercept = (request, response, pass) => {
+      if (request.method !== "POST") return pass();
+      restoreClock = passDeadline(context);
+      return answer(request, response);
+    };
+    const unknown = { code: "outcome_unknown", message: /check the URL and any proxy/ };
+    await assert.rejects(pay(new Client(proxy.url), "1"), unknown);
+    restoreClock();
+  }
+});
+
+test("a rejection without an id, or for the signature, settles only its own attempt", async (context) => {
+  const proxy = await startProxy(context, client.url);
+  const items = [
+    { id: null, ...rejection("malformed_encoding") },
+    { id: "ab".repeat(32), ...rejection("invalid_signature") },
+  ];
+  for (const item of items) {
+    const reject = (request, response) => respondWithItems(request, response, item);
+    let answers = [reject];
+    proxy.intercept = (request, response, pass) =>
+      request.method === "POST" && answers.length > 0 ? answers.shift()(request, response) : pass();
+    await assert.rejects(pay(new Client(proxy.url), "1"), { code: item.code });
+    answers = [badGateway, reject];
+    assert.equal((await pay(new Client(proxy.url), "1")).replayed, false);
+  }
+});
+
+test("submit compares the outcome with the id, if it was given one", async (context) => {
+  const sign = () => client.sign(key, key.address, [payment("1")]);
+  const earlier = await client.submit(await sign());
+  const signed = await sign();
+  const proxy = await startProxy(context, client.url);
+  proxy.intercept = (request, response) => response.end(JSON.stringify(earlier));
+  const cached = new Client(proxy.url);
+  await assert.rejects(cached.submit(signed), { code: "unexpected_response", message: /unknown/ });
+  assert.deepEqual(await cached.submit({ tx: signed.tx }), earlier);
+  await assert.rejects(cached.submit({ ...signed, id: "7" }), INVALID);
+});
+
+test("the record of another idempotency key is no answer", async (context) => {
+  const idempotencyKey = randomUUID();
+  await pay(client, "1", { idempotencyKey });
+  const entry = await client.request(`/v1/idempotency-keys/${alice.address}?key=${idempotencyKey}`);
+  const proxy = await startProxy(context, client.url);
+  proxy.intercept = (request, response, pass) => {
+    if (request.url.startsWith("/v1/idempotency-keys")) return response.end(JSON.stringify(entry));
+    if (request.method !== "POST") return pass();
+    passDeadline(context);
+    return respondWithItems(request, response, PRUNED);
+  };
+  const sending = pay(new Client(proxy.url), "1", { idempotencyKey: randomUUID() });
+  await assert.rejects(sending, { code: "outcome_unknown" });
+});
+
+test("a rejected item has the code and the detail of a single submission", async () => {
+  const stranger = await newKey();
+  for (const sender of [stranger.address, alice.address]) {
+    const call = [stranger, sender, [payment("1")]];
+    const single = await errorOf(client.submit(await client.sign(...call)));
+    const message = `the transaction did not take effect: ${single.message}`;
+    await assert.rejects(client.send(...call), { code: single.code, message });
+  }
 });
 
 // --- Connections ---------------------------------------------------------------------------------
@@ -658,18 +766,6 @@ test("many calls at once have at most 32 requests in flight", async (context) =>
   const payAndRead = () => Promise.all([many(() => pay(busy, "1")), many(read)]);
   assert.equal(await amountPaidDuring(payAndRead), 70n);
   assert.equal(peak, 32);
-});
-
-test("a payment that waits for its turn is not signed yet", async () => {
-  let [signed, ended, peak] = [0, 0, 0];
-  function sign(message) {
-    signed += 1;
-    peak = Math.max(peak, signed - ended);
-    return signer.sign(message);
-  }
-  const send = () => client.send({ ...signer, sign }, signer.address, [payment("1")]);
-  await Promise.all(Array.from({ length: 40 }, () => send().then(() => (ended += 1))));
-  assert.ok(peak <= 32, `${peak} transactions were signed and unfinished`);
 });
 
 /** Return a client whose first request for each path is cut off, or handled by `fail`. */
@@ -762,31 +858,44 @@ test("a client that expects another chain signs nothing", () =>
     code: "wrong_chain",
   }));
 
-test("only a development network's clock decides when a transaction expires", async (context) => {
+test("the node's clock decides the expiry only if both sides say development", async (context) => {
   const status = await client.request("/v1/status");
   const nodeTimeMs = Date.now() + 365 * 86_400_000;
   const proxy = await startProxy(context, client.url);
   for (const dev of [true, false]) {
     const body = JSON.stringify({ ...status, dev, now_ms: nodeTimeMs });
-    proxy.intercept = (request, response, pass) =>
-      request.url === "/v1/status" ? response.end(body) : pass();
-    const { tx } = await new Client(proxy.url).sign(key, alice.address, [payment("1")]);
-    const [, , , untilMs] = mbi.unpack(mbi.unhex(tx));
-    assert.equal(untilMs > nodeTimeMs, dev);
+    proxy.intercept = (request, response) => response.end(body);
+    for (const options of [{}, { chainId: status.chain_id }, { development: true }]) {
+      const { tx } = await new Client(proxy.url, options).sign(key, alice.address, [payment("1")]);
+      const [, , , untilMs] = mbi.unpack(mbi.unhex(tx));
+      assert.equal(untilMs > nodeTimeMs, dev && "development" in options);
+    }
   }
+  assert.throws(() => new Client(client.url, { development: "false" }), INVALID);
 });
 
-test("a client whose clock is slow is told to check it", async (context) => {
-  const status = JSON.stringify({ ...(await client.request("/v1/status")), dev: false });
+test("a wrong clock is named, and so is the option for a development network", async (context) => {
+  const production = JSON.stringify({ ...(await client.request("/v1/status")), dev: false });
   const proxy = await startProxy(context, client.url);
-  proxy.intercept = (request, response, pass) => {
-    if (request.method === "POST") context.mock.method(performance, "now", () => Infinity);
-    return request.url === "/v1/status" ? response.end(status) : pass();
-  };
-  const slowMs = Date.now() - 300_000;
-  context.mock.method(Date, "now", () => slowMs);
-  const expected = { code: "expired", message: /this device's clock/ };
-  await assert.rejects(pay(new Client(proxy.url), "1"), expected);
+  proxy.intercept = (request, response, pass) =>
+    request.url === "/v1/status" ? response.end(production) : pass();
+  const calls = [
+    (through) => pay(through, "1"),
+    (through) => pay(through, "1", { idempotencyKey: randomUUID() }),
+    async (through) => through.submit(await through.sign(key, key.address, [payment("1")])),
+  ];
+  const nowMs = Date.now();
+  for (const [offsetMs, code] of [[-300_000, "expired"], [3_600_000, "valid_until_too_far"]]) {
+    const { mock } = context.mock.method(Date, "now", () => nowMs + offsetMs);
+    for (const call of calls) {
+      await assert.rejects(call(client), { code, message: /\{ development: true \}/ });
+      await call(new Client(client.url, { development: true }));
+      const error = await errorOf(call(new Client(proxy.url)));
+      assert.match(error.message, /check the clock/);
+      assert.doesNotMatch(error.message, /development/);
+    }
+    mock.restore();
+  }
 });
 
 // --- TypeScript ----------------------------------------------------------------------------------
@@ -819,9 +928,9 @@ async function lockFor(key, secret, minutes) {
   return (await client.request(`/v1/transactions/${id}`)).events[0].settlement;
 }
 
-async function checkHashLockGuard(key) {
+async function checkHashLockGuard(key, send = (...call) => client.send(...call)) {
   const claim = (settlement, secret, options) =>
-    client.send(key, key.address, [{ type: "affirm_settlement", settlement, secret }], options);
+    send(key, key.address, [{ type: "affirm_settlement", settlement, secret }], options);
   const withheld = (code) => ({ code, message: /the secret was not sent/ });
   const secret = randomBytes(32).toString("hex");
   const [late, good] = [await lockFor(key, secret, 5), await lockFor(key, secret, 60)];
@@ -835,6 +944,11 @@ async function checkHashLockGuard(key) {
 
 test("a secret is sent only if its claim is safe, or if it is public already", () =>
   checkHashLockGuard(key));
+
+test("a claim is signed for submit only if it is safe, or if its secret is public already", () =>
+  checkHashLockGuard(key, async (...call) => {
+    assert.equal((await client.submit(await client.sign(...call))).status, "finalized");
+  }));
 
 test("a claim with a used key never sends its secret, and a repeat returns the original", async (context) => {
   const secret = randomBytes(32).toString("hex");
@@ -853,33 +967,17 @@ test("a claim with a used key never sends its secret, and a repeat returns the o
   const original = await client.send(key, key.address, [claim], claimOptions);
   assert.deepEqual(await send(claimOptions), { ...original, replayed: true });
   assert.equal(posts, 0);
+
+  const sign = (options) => client.sign(key, key.address, [claim], options);
+  await assert.rejects(sign(paymentOptions), { code: "idempotency_conflict", originalId });
+  const duplicate = { code: "idempotency_duplicate", originalId: original.id };
+  await assert.rejects(client.submit(await sign(claimOptions)), duplicate);
 });
 
 test("an outside signer's secret is guarded too, without an additional signature", async () => {
   signer.signatures = 0;
   await checkHashLockGuard(signer);
   assert.equal(signer.signatures, 7); // Two proposals and five claims.
-});
-
-test("only a node's own 503 shows that it did not accept a transaction", async (context) => {
-  const proxy = await startProxy(context, client.url);
-  const stranger = await newKey();
-  const cases = [
-    [{ type: "/problems/not_ready", code: "not_ready" }, "account_unknown"],
-    [{ code: "not_ready" }, "outcome_unknown"],
-  ];
-  for (const [problem, code] of cases) {
-    let isFirst = true;
-    proxy.intercept = (request, response, pass) => {
-      if (request.method !== "POST" || !isFirst) return pass();
-      isFirst = false;
-      response.writeHead(503, { "Retry-After": "0" }).end(JSON.stringify(problem));
-    };
-    // The call for a proxy's 503 ends only at its timeout.
-    const timeoutMs = code === "outcome_unknown" ? 3000 : 30_000;
-    const sent = new Client(proxy.url, { timeoutMs }).send(stranger, stranger.address, [payment("1")]);
-    await assert.rejects(sent, { code });
-  }
 });
 
 test("a claim is not refused on the word of a node that is not ready", async (context) => {

@@ -19,6 +19,12 @@ export function payWithSigner(client: Client, ask: () => Promise<ArrayBuffer>): 
   return client.send({ publicKey: "", sign: ask }, "", []);
 }
 
+export async function signPublicClaim(url: string, secret: string): Promise<SignedTransaction> {
+  const client = new Client(url, { development: true });
+  const claim = { type: "affirm_settlement", settlement: "", secret } as const;
+  return client.sign(await newKey(), "", [claim], { secretIsPublic: true });
+}
+
 export async function signOffline(chainId: string, draft: Transaction): Promise<SignedTransaction> {
   return sign(chainId, await newKey(), draft);
 }

@@ -116,7 +116,7 @@ def javascript(call: str) -> Run:
         seed = read_key(attempt.net.network.accounts_directory / "dave.pem", None)
         program = f"""
             import {{ Client, newKey }} from "{JAVASCRIPT_CLIENT}";
-            const client = new Client("{attempt.client.url}");
+            const client = new Client("{attempt.client.url}", {{ development: true }});
             const key = await newKey("{seed.hex()}");
             const claim = [key, key.address, {json.dumps(attempt.signed.operations)}];
             const result = await {call}.catch((error) => ({{ code: error.code ?? `${{error}}` }}));
@@ -175,7 +175,7 @@ WAYS: Final = {
     "Python send_many": Way(send_many, SAFE),
     "JavaScript send": Way(javascript("client.send(...claim)"), SAFE),
     "JavaScript sign and submit": Way(
-        javascript("client.submit(await client.sign(...claim))"), ALL
+        javascript("client.sign(...claim).then((signed) => client.submit(signed))"), SAFE
     ),
 }
 

@@ -1,0 +1,121 @@
+/**
+ * @file Posts the same bytes until the outcome of a transaction is certain.
+ *
+ * A transaction that a node may have accepted can take effect until it expires, so a later
+ * rejection proves nothing. That is the case after every attempt that was not rejected for good:
+ * a response can be lost or replaced by a proxy, and a temporary rejection may answer a repeat that
+ * the browser made by itself, as Chromium does when a reused connection closes.
+ */
+import { MbiError } from "./codec.js";
+import { mayHideAcceptance, toRetryAfterMs } from "./http.js";
+
+/** The codes after which a transaction can never take effect, even if a node has accepted it. */
+const CONCLUSIVE_CODES = ["expired", "idempotency_duplicate", "idempotency_conflict"];
+/** The statuses below 500 after which the same request may succeed. */
+const TEMPORARY_STATUSES = [408, 429];
+
+const isFinal = ({ status }) => ["finalized", "failed", "duplicate"].includes(status);
+
+/** Return whether an outcome is about a transaction. A caching proxy may repeat another one. */
+export function isOutcomeOf(outcome, id) {
+  if (outcome?.id === id) return true;
+  if (outcome?.status !== "rejected") return false;
+  // A node of another chain computes another id.
+  if (outcome.code === "invalid_signature") return true;
+  // A node can reject bytes without decoding them, but not with a conclusive code.
+  return outcome.id === null && !CONCLUSIVE_CODES.includes(outcome.code);
+}
+
+// The next two functions describe an attempt as an outcome. Its status is "unanswered" if the node
+// may have accepted the transaction, and "deferred" after a temporary rejection. Only the status
+// "rejected" says that this attempt has failed for good. `proxyAnswer` describes a doubtful response.
+
+function itemToOutcome(item, id) {
+  if (!isOutcomeOf(item, id)) {
+    const detail = "the response was about another transaction";
+    return { status: "unanswered", detail, proxyAnswer: "another transaction's outcome" };
+  }
+  if (item.status !== "rejected" || typeof item.retry_after_s !== "number") return item;
+  const retryAfterMs = toRetryAfterMs(item.retry_after_s);
+  return { status: "deferred", detail: item.detail, retryAfterMs };
+}
+
+function errorToOutcome(error) {
+  const { code, status, message: detail, retryAfterMs } = error;
+  // A node gives a conclusive code to one transaction, and never to a whole batch.
+  if (mayHideAcceptance(error) || CONCLUSIVE_CODES.includes(code)) {
+    const proxyAnswer = `${error.wasRedirected ? "a redirect and then " : ""}HTTP ${status}`;
+    return { status: "unanswered", detail, retryAfterMs, proxyAnswer };
+  }
+  const isRejection = status >= 400 && status < 500 && !TEMPORARY_STATUSES.includes(status);
+  if (isRejection) return { status: "rejected", code, detail };
+  return { status: "unanswered", detail, retryAfterMs };
+}
+
+function unknownOutcomeError(id, { status, detail }, proxyAnswer) {
+  const reason = detail ?? `its status is ${status}`;
+  const proxyAdvice = proxyAnswer && `an attempt got ${proxyAnswer}, so check the URL and any proxy; `;
+  const message =
+    `the outcome of transaction ${id} is unknown (${reason}); ${proxyAdvice}` +
+    "look it up, or repeat the call if it has an idempotency key";
+  return new MbiError("outcome_unknown", message, { transactionId: id });
+}
+
+export class Outcomes {
+  #batches;
+  #lookups;
+  #isSigning;
+
+  /** `isSigning()` says whether other transactions will soon be ready for a batch. */
+  constructor({ batches, lookups, isSigning }) {
+    this.#batches = batches;
+    this.#lookups = lookups;
+    this.#isSigning = isSigning;
+  }
+
+  /**
+   * Submit a call's signed transaction, and return its certain outcome in the form of the API.
+   * @throws {MbiError} `outcome_unknown` at the deadline, or `idempotency_conflict`.
+   */
+  async obtain(call, { id, tx }, deadline) {
+    let wasOnlyDeferred = true;
+    let proxyAnswer = "";
+    for (let isFirst = true; ; isFirst = false) {
+      // The other transactions of a batch end their pauses at the same time as this one.
+      const posting = this.#batches.post(tx, deadline, !isFirst || this.#isSigning());
+      const outcome = await posting.then((item) => itemToOutcome(item, id), errorToOutcome);
+      if (isFinal(outcome) || CONCLUSIVE_CODES.includes(outcome.code)) return outcome;
+      if (isFirst && outcome.status === "rejected") return outcome;
+
+      const isDeferred = outcome.status === "deferred";
+      wasOnlyDeferred &&= isDeferred;
+      proxyAnswer = outcome.proxyAnswer ?? proxyAnswer;
+      const isLate = deadline.hasPassed();
+      let found = null;
+      if (outcome.code === "pruned") found = await this.#findByKey(call, id, deadline);
+      // A full node rejects even a final transaction. It is spared the lookups until the last
+      // attempt, unless an earlier attempt has probably got through.
+      if (isDeferred && (isLate || !wasOnlyDeferred)) found = await this.#findById(id, deadline);
+      if (found) return found;
+
+      if (isLate) throw unknownOutcomeError(id, outcome, proxyAnswer);
+      await deadline.pause(outcome.retryAfterMs);
+    }
+  }
+
+  async #findById(id, deadline) {
+    const record = await this.#lookups.transaction(id, deadline).catch(() => null);
+    return record && isFinal(record) ? record : null;
+  }
+
+  /** A node that has pruned the blocks that could hold a transaction still keeps the used keys. */
+  async #findByKey(call, id, deadline) {
+    const original = await this.#lookups.original(call, deadline).catch((error) => {
+      if (error.code === "idempotency_conflict") throw error;
+      return null; // The outcome is still unknown.
+    });
+    if (original === null) return null;
+    if (original.id === id) return { status: "finalized", height: original.height };
+    return { status: "duplicate", code: "idempotency_duplicate", original_id: original.id };
+  }
+}

@@ -1,0 +1,218 @@
+/**
+ * @file Takes a call from its arguments to its result, so that it takes effect at most once.
+ *
+ * These rules make that safe (ADR 0042):
+ *
+ * 1. A retry posts the same bytes, which the chain executes at most once (outcomes.js).
+ * 2. A call is signed again only if it has an idempotency key, and its transaction has expired.
+ * 3. One call signs for only one chain.
+ * 4. A secret of a hash lock leaves only if its claim is expected to succeed (claims.js).
+ *
+ * Each call is a task of its own, with its own result and deadline. Concurrent calls share their
+ * reads of the status (reads.js) and their submissions (batches.js), and take turns (turns.js).
+ */
+import { Batches } from "./batches.js";
+import { Claims } from "./claims.js";
+import { MbiError, copyData, integer, toWire, validateKeys } from "./codec.js";
+import { toSigner } from "./keys.js";
+import { Outcomes, isOutcomeOf } from "./outcomes.js";
+import { Lookups, StatusReader, conflictError } from "./reads.js";
+import { contentToWire, idempotencyKeyToWire, randomNonce, signContent } from "./transactions.js";
+import { Turns } from "./turns.js";
+import { Deadline } from "./waiting.js";
+
+/** A node rejects a transaction that expires more than ten minutes in the future. */
+const VALIDITY = integer(1, 600_000);
+/** The codes with which a node rejects a transaction that was signed on a wrong clock. */
+const CLOCK_CODES = ["expired", "valid_until_too_far"];
+
+/** Validate and copy the arguments of a call, because the caller may change them while it waits. */
+function toCall(key, sender, operations, options) {
+  validateKeys(options, ["memo", "validForMs", "idempotencyKey", "secretIsPublic"], "options");
+  const { memo = "", validForMs = 60_000, idempotencyKey, secretIsPublic } = options;
+  const signer = toSigner(key);
+  const fields = { sender, operations, memo };
+  if ("idempotencyKey" in options) {
+    fields.idempotency_key = idempotencyKeyToWire(idempotencyKey, "idempotencyKey");
+  }
+  return {
+    signer,
+    sender,
+    content: contentToWire(signer, fields),
+    operations: copyData(operations),
+    validForMs: toWire(validForMs, VALIDITY, "validForMs"),
+    secretIsPublic: secretIsPublic === true,
+  };
+}
+
+function unconfirmedExpiryError({ id, chainId }) {
+  const message =
+    `transaction ${id} may have taken effect: the node called it expired, but did not confirm ` +
+    `that it serves the chain ${chainId}, for which it was signed; look it up on that chain`;
+  return new MbiError("outcome_unknown", message, { transactionId: id });
+}
+
+/** Implements `sign`, `submit` and `send` of the class `Client`, which documents them. */
+export class Sender {
+  #http;
+  #development;
+  #status;
+  #lookups;
+  #claims;
+  #turns;
+  #outcomes;
+
+  constructor(http, { chainId, development }) {
+    this.#http = http;
+    this.#development = development;
+    this.#status = new StatusReader(http, chainId);
+    this.#lookups = new Lookups(http);
+    this.#claims = new Claims({ http, status: this.#status, lookups: this.#lookups });
+    this.#turns = new Turns({ url: http.url, timeoutMs: http.timeoutMs });
+    this.#outcomes = new Outcomes({
+      batches: new Batches(http),
+      lookups: this.#lookups,
+      isSigning: () => this.#turns.isSigning(),
+    });
+  }
+
+  async sign(key, sender, operations, options) {
+    const call = toCall(key, sender, operations, options);
+    const { id, tx, untilMs } = await this.#sign(call, await this.#status.read());
+    // A repeat of a claim that has succeeded reveals nothing, and `submit` reports the original.
+    await this.#claims.check(call, untilMs);
+    return { id, tx };
+  }
+
+  async submit(id, tx) {
+    const path = "/v1/transactions?wait=finalized";
+    const outcome = await this.#http.request(path, { tx }).catch(async (error) => {
+      if (CLOCK_CODES.includes(error.code)) {
+        error.message += this.#developmentAdvice(await this.#status.read().catch(() => null));
+      }
+      throw error;
+    });
+    if (id !== null && !isOutcomeOf(outcome, id)) {
+      const message =
+        `the response is about transaction ${outcome.id}, so the outcome of ${id} is unknown; ` +
+        "check the URL and any proxy, and submit the same bytes again";
+      throw new MbiError("unexpected_response", message, { status: 200 });
+    }
+    if (outcome.status === "duplicate") {
+      const originalId = outcome.original_id;
+      const message = `transaction ${originalId} carried out this request earlier; do not sign it again`;
+      throw new MbiError(outcome.code, message, { originalId });
+    }
+    return outcome;
+  }
+
+  async send(key, sender, operations, options) {
+    const call = toCall(key, sender, operations, options);
+    const readStatus = this.#status.fromNow();
+    return this.#turns.run(call, async (turn) => {
+      let attempt = await this.#turns.attempt(turn, {
+        readStatus,
+        sign: (status) => this.#sign(call, status),
+        deliver: (signed) => this.#deliverFirst(call, signed),
+      });
+      while (this.#shouldReplace(call, attempt)) attempt = await this.#replace(call, turn, attempt);
+      return attempt.receipt ?? this.#toReceipt(call, attempt);
+    });
+  }
+
+  /** Sign a call with a new nonce. The result also has the `status` on which it is based. */
+  async #sign({ signer, content, validForMs }, status) {
+    // Any node can claim to be a development network, and so only the application can say it is.
+    const nowMs = this.#development && status.dev ? status.now_ms : Date.now();
+    const terms = { chainId: status.chain_id, nonce: randomNonce(), untilMs: nowMs + validForMs };
+    const { id, tx } = await signContent(signer, content, terms);
+    return { id, tx, chainId: terms.chainId, untilMs: terms.untilMs, status };
+  }
+
+  #deadlineIn(ms) {
+    const endMs = performance.now() + ms;
+    return new Deadline(() => endMs, `${this.#http.url} did not respond in time`);
+  }
+
+  /** Return the attempt of a call's first transaction, or the `receipt` of an earlier claim. */
+  async #deliverFirst(call, signed) {
+    const deadline = this.#deadlineIn(this.#http.timeoutMs);
+    const receipt = await this.#claims.check(call, signed.untilMs, (task) => deadline.retry(task));
+    return receipt ? { receipt } : this.#deliver(call, signed, deadline);
+  }
+
+  /** Return an attempt: a signed transaction with its certain outcome, and the call's deadline. */
+  async #deliver(call, signed, deadline) {
+    const outcome = await this.#outcomes.obtain(call, signed, deadline);
+    if (outcome.code === "expired") {
+      // A chain that continues an export also says `expired` of a payment that the old chain made.
+      const status = await deadline.retry(this.#status.fromNow()).catch(() => null);
+      if (status?.chain_id !== signed.chainId) throw unconfirmedExpiryError(signed);
+    }
+    return { signed, outcome, deadline };
+  }
+
+  #shouldReplace(call, { outcome, deadline, isReplacement }) {
+    // Only the key keeps a node that executes a transaction and calls it expired from a second one.
+    if (!call.content.idempotencyKey || outcome?.code !== "expired") return false;
+    // A new transaction that has expired on arrival shows a wrong clock, which a third would share.
+    const isClockWrong = isReplacement && outcome.status === "rejected";
+    return !isClockWrong && !deadline.hasPassed();
+  }
+
+  /** Sign a call again after its transaction has expired, and return the new attempt. */
+  async #replace(call, turn, { signed: expired, deadline }) {
+    await deadline.pause();
+    // As before the first transaction, the time for waiting and signing does not count.
+    const leftMs = deadline.leftMs();
+    const readStatus = this.#status.fromNow();
+    const attempt = await this.#turns.attempt(turn, {
+      readStatus: () =>
+        readStatus().catch((error) => {
+          throw error.code === "wrong_chain" ? unconfirmedExpiryError(expired) : error;
+        }),
+      sign: async (status) => {
+        // The node can name another chain now, even though it has just confirmed the first one.
+        if (status.chain_id !== expired.chainId) throw unconfirmedExpiryError(expired);
+        return this.#sign(call, status);
+      },
+      deliver: (signed) => this.#deliver(call, signed, this.#deadlineIn(leftMs)),
+    });
+    // The signature is valid, so a node that rejects it serves another chain.
+    if (attempt.outcome.code === "invalid_signature") throw unconfirmedExpiryError(expired);
+    return { ...attempt, isReplacement: true };
+  }
+
+  /** Return the receipt of a call's last attempt, or throw its error. */
+  async #toReceipt(call, { signed, outcome, deadline }) {
+    const { status, code, height, original_id: originalId } = outcome;
+    const { idempotencyKey } = call.content;
+    if (status === "finalized") return { id: signed.id, height, replayed: false };
+    if (code === "idempotency_conflict") throw conflictError(idempotencyKey, originalId);
+    // The outcome is certain, so neither of the following lookups may replace it with an error.
+    if (code === "idempotency_duplicate") {
+      const original = await this.#lookups.original(call, deadline).catch(() => null);
+      return original ?? { id: originalId, height: null, replayed: true };
+    }
+    let reason = outcome.detail ?? code;
+    if (status === "failed") {
+      // Only the transaction's record names the operation that failed.
+      const record = await this.#lookups.transaction(signed.id, deadline, height).catch(() => null);
+      if (record?.detail) reason = `${record.code}: ${record.detail}`;
+    }
+    let message = `the transaction did not take effect: ${reason}`;
+    if (code === "expired") message += `; check this device's clock: ${new Date().toJSON()}`;
+    if (CLOCK_CODES.includes(code)) message += this.#developmentAdvice(signed.status);
+    if (idempotencyKey) message += "; this does not cancel other attempts with the same key";
+    throw new MbiError(code, message, { transactionId: signed.id });
+  }
+
+  /** Return the text to append to an error about the clock, which is usually empty. */
+  #developmentAdvice(status) {
+    if (this.#development || !status?.dev) return "";
+    return (
+      "; the node claims to be on a development network, whose clock can move, so if you started " +
+      "that network yourself, create the client with { development: true }"
+    );
+  }
+}
