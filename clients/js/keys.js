@@ -100,7 +100,7 @@ async function importIntoWebCrypto(secret) {
   }
 }
 
-/** The signer for a key from `newKey`. It has its own copy, because the caller may change the key. */
+/** The signer for a key from `newKey`. It has a copy, because the caller may change the key. */
 class OwnSigner {
   #secret;
   /** The promise of the imported key. Checking and importing a key cost more than a signature. */

@@ -1,7 +1,8 @@
 /**
  * @file JavaScript client for an MBI node, for browsers and Node.js.
  *
- * This module creates keys, signs transactions and calls the HTTP API. The companion module
+ * This module exports what an application needs to create keys (keys.js), sign transactions
+ * (transactions.js), call the HTTP API (http.js) and send (sending.js). The companion module
  * verify.js checks blocks and proofs without trusting the node that served them. The types of all
  * arguments and results are in mbi.d.ts.
  *
@@ -124,7 +125,7 @@ export class Client {
    * Submit a signed transaction and wait up to 10 seconds for it to become final.
    * Submitting the same transaction again is always safe: it is executed at most once.
    *
-   * This does not check the claim of a hash lock, as {@link Client#sign} and {@link Client#send} do.
+   * Unlike {@link Client#sign} and {@link Client#send}, this does not check a hash lock's claim.
    * @param signed The transaction as `tx`, and optionally its `id`. With an `id`, an outcome of
    *   another transaction is an `unexpected_response`.
    * @returns The outcome. Check its `status`: only `finalized` means success. `pending` and
@@ -133,9 +134,9 @@ export class Client {
    *   that the transaction `originalId` carried out the request earlier: this one is not a new
    *   payment, and the request must not be signed again. After `unreachable` or
    *   `unexpected_response`, and after any error that has `wasRedirected`, a node may have accepted
-   *   the transaction. That is also true after a temporary rejection (status 408, 429 or 503), which
-   *   may answer a repeat that the browser made by itself. In these cases, submit the same bytes
-   *   again, and do not sign the request again.
+   *   the transaction. That is also true after a temporary rejection (status 408, 429 or 503),
+   *   which may answer a repeat that the browser made by itself. In these cases, submit the same
+   *   bytes again, and do not sign the request again.
    */
   async submit(signed, ...surplus) {
     rejectSurplus(surplus, "submit(signed), and give an idempotency key to sign");
@@ -149,8 +150,8 @@ export class Client {
    * Sign and submit a transaction, retry after temporary errors, and wait until it is final.
    * One call signs for only one chain.
    *
-   * Concurrent calls share their requests, so start many at once to send many. A call is signed only
-   * in its turn, and its `timeoutMs` starts then.
+   * Concurrent calls share their requests, so start many at once to send many. A call is signed
+   * only in its turn, and its `timeoutMs` starts then.
    *
    * A call without an `idempotencyKey` signs once, so it takes effect at most once.
    * All calls of one sender with the same `idempotencyKey` together take effect at most once, from

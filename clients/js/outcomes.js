@@ -28,7 +28,7 @@ export function isOutcomeOf(outcome, id) {
 
 // The next two functions describe an attempt as an outcome. Its status is "unanswered" if the node
 // may have accepted the transaction, and "deferred" after a temporary rejection. Only the status
-// "rejected" says that this attempt has failed for good. `proxyAnswer` describes a doubtful response.
+// "rejected" says that this attempt has failed for good. `proxyAnswer` names a doubtful response.
 
 function itemToOutcome(item, id) {
   if (!isOutcomeOf(item, id)) {
@@ -54,7 +54,8 @@ function errorToOutcome(error) {
 
 function unknownOutcomeError(id, { status, detail }, proxyAnswer) {
   const reason = detail ?? `its status is ${status}`;
-  const proxyAdvice = proxyAnswer && `an attempt got ${proxyAnswer}, so check the URL and any proxy; `;
+  const proxyAdvice =
+    proxyAnswer && `an attempt got ${proxyAnswer}, so check the URL and any proxy; `;
   const message =
     `the outcome of transaction ${id} is unknown (${reason}); ${proxyAdvice}` +
     "look it up, or repeat the call if it has an idempotency key";

@@ -87,7 +87,7 @@ export function contentToWire(signer, fields) {
   return content;
 }
 
-/** Return the hash that the ledger stores with an idempotency key, in hex (protocol section 2.8). */
+/** Return the hex hash that the ledger stores with a used key (protocol section 2.8). */
 export async function requestHash({ operations, memo }) {
   return hex(await taggedHash("MBI-REQUEST-v1", pack([operations, memo])));
 }

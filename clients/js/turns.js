@@ -111,7 +111,7 @@ export class Turns {
     }
   }
 
-  /** All waiting calls give up together, so that an outage costs one timeout and not one for each. */
+  /** All waiting calls give up together, so that an outage costs one timeout in all. */
   #roomFor({ weight, startMs }) {
     const deadline = this.#timeoutAfter(() => Math.max(startMs, this.#progressMs));
     return { size: weight, deadline };
