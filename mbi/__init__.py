@@ -10,6 +10,7 @@
 * :mod:`mbi.testing` gives each test of an application its own network.
 * :mod:`mbi.cli` is the ``mbi`` command.
 * :mod:`mbi.localnet` creates and runs development networks on this machine.
+* :mod:`mbi.verify` verifies proofs, chains and snapshots.
 * :mod:`mbi.bench` measures throughput and latency.
 
 This package reaches running nodes over HTTP and starts nodes as separate processes. It imports the

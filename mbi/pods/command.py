@@ -32,7 +32,7 @@ from mbi.cli.common.base import (
 from mbi.cli.operator.checkpoints import Checkpoints, ask_for_checkpoints, parse_checkpoints
 from mbi.cli.operator.homes import install_genesis, use_own_node
 from mbi.cli.operator.recovery import check_recovery
-from mbi.cli.operator.restore import restore
+from mbi.cli.operator.restore import restore_node
 from mbi.errors import MbiError, Unreachable, UsageError
 from mbi.pods.founding import claim_founding
 from mbi.pods.home import Pod, Restore, read_seed
@@ -165,14 +165,14 @@ def _needs_snapshot(status: _SourceStatus, settings: Restore) -> bool:
 
 
 def _restore_from_any(session: Session, home: Path, urls: list[str], settings: Restore) -> None:
-    """Run ``mbi node restore`` for each source in turn, until one succeeds.
+    """Restore from each source in turn, until one succeeds.
 
     If all fail, the last error is raised, and Kubernetes runs ``mbi pod prepare`` again later.
     """
     for url in urls:
         try:
-            click.get_current_context().invoke(
-                restore,
+            restore_node(
+                session,
                 source=url,
                 home=home,
                 checkpoints=settings.checkpoints,

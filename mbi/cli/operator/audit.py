@@ -8,37 +8,25 @@ with one validator set, and a *checkpoint* is the trusted hash of the block that
 from __future__ import annotations
 
 import json
-import threading
-from collections import deque
-from collections.abc import Callable
-from concurrent.futures import Future
 from dataclasses import asdict
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import click
-import msgspec
 
-from consensus.messages import Certificate
-from ledger.block import Block
 from ledger.crypto import sha256
-from ledger.errors import LedgerError
-from ledger.genesis import Genesis, chain_id, parse_genesis
+from ledger.genesis import Genesis, parse_genesis
 from ledger.idempotency import IdempotencyDuplicate
-from ledger.json_codec import from_json, record_to_json, to_json, transaction_to_json
+from ledger.json_codec import from_json
 from ledger.records import REGISTER_CLASSES, Asset, Holding, Parameters
 from ledger.registry import RECORDS
-from ledger.transaction import Receipt, Transaction, decode_transaction, proven_accounts
+from ledger.transaction import Receipt, Transaction
 from ledger.values import (
     ADDRESS_BYTES,
-    DECODING_ERRORS,
     TITLE_SEPARATOR,
-    UINT64_MAX,
     Address,
     Digest,
-    Epoch,
     Wire,
-    encode,
     format_address,
     parse_address,
     time_text,
@@ -46,7 +34,6 @@ from ledger.values import (
 )
 from mbi.check_proof import (
     ProofRejected,
-    check_proof,
     decode_file,
     record_status,
     state_verdict,
@@ -70,10 +57,12 @@ from mbi.cli.common.output import quote
 from mbi.cli.common.staleness import ALLOW_STALE_OPTION, require_current, warn_if_stale
 from mbi.cli.operator.checkpoints import checkpoint_option, parse_checkpoints
 from mbi.cli.operator.homes import read_genesis_file
-from mbi.errors import ApiProblem, ExitCode, IntegrityViolation, UsageError
+from mbi.errors import ExitCode, IntegrityViolation, UsageError
 from mbi.results import Json
 from mbi.sdk.client import Client
-from node.history.audit import Mismatch, Replay, Report, RetainedHistory, audit_home, require_equal
+from mbi.verify.chain import audit_over_http, require_height
+from mbi.verify.proofs import verify_proof
+from node.history.audit import Mismatch, Report, audit_home
 from node.home.files import create_file
 from storage.errors import StoreCorrupt
 
@@ -105,18 +94,6 @@ BALANCE_NOTE: Final = (
     "proof shows no freeze, pause, charge or caveat"
 )
 TITLE_NOTE: Final = "a title's amount counts shares, whose total this proof does not show"
-PRUNED_ATTEMPTS_MAX: Final = 5
-"""Maximum attempts of an audit over HTTP. A running node may prune a block before the audit has
-downloaded it, and the audit then starts again."""
-READ_AHEAD_BLOCKS: Final = 8
-"""Number of blocks that an audit downloads at a time, so that it does not wait a round trip for
-each. By default, a node allows an untrusted client 64 requests at a time."""
-
-_BlockResponse = tuple[Block, Certificate | None, Digest, Digest]
-"""Response of ``/v1/blocks/HEIGHT``: block, certificate (if any), state root and receipts root."""
-_block_decoder: Final[msgspec.msgpack.Decoder[_BlockResponse]] = msgspec.msgpack.Decoder(
-    _BlockResponse
-)
 
 _optional_genesis_option = click.option(
     "--genesis", type=PATH, help="Trusted genesis file.  [default: download it from the node]"
@@ -184,7 +161,7 @@ def verify(
             if is_url:
                 client = Client(target, timeout=session.settings.timeout, retry=False)
                 trusted_genesis = _load_genesis(client, genesis)
-                report = _audit_over_http(client, trusted_genesis, trusted_hashes, on_block)
+                report = audit_over_http(client, trusted_genesis, trusted_hashes, on_block)
             else:
                 report = audit_home(Path(target), on_block)
         except (Mismatch, StoreCorrupt) as error:
@@ -477,7 +454,7 @@ def checkpoints(session: Session, genesis: Path | None) -> None:
                 "epoch": epoch["epoch"],
                 "hash": epoch["hash"],
                 "checkpoint": checkpoint,
-                "height": _require_height(epoch),
+                "height": require_height(epoch),
                 "validators": len(epoch["validators"]),
             }
         )
@@ -487,161 +464,6 @@ def checkpoints(session: Session, genesis: Path | None) -> None:
         session.output.note(f"the genesis of chain {facts['chain_id']} was {source}")
     columns = ("checkpoint", "height", "validators")
     session.output.table(columns, ([row[name] for name in columns] for row in rows))
-
-
-def verify_proof(data: bytes, genesis: Genesis, trusted_hashes: dict[Epoch, Digest]) -> Json:
-    """Verify a proof file, and return the proven facts with binary values converted to JSON.
-
-    Args:
-        data: The content of the file.
-        genesis: The trusted genesis of the network.
-        trusted_hashes: The trusted checkpoints, by epoch.
-
-    Returns:
-        The facts that ``check_proof`` returns, with the chain id and any decoded record. A
-        transaction also has ``proven_accounts`` and ``is_given_up``.
-
-    Raises:
-        IntegrityViolation: The proof is invalid.
-    """
-    chain = chain_id(genesis)
-    # The standalone checker works on plain lists instead of the ledger's types.
-    validators = msgspec.msgpack.decode(encode(genesis.validators))
-    facts: Json = {"chain_id": chain.hex()}
-    try:
-        facts |= check_proof(data, chain, validators, trusted_hashes)
-        is_transaction_proof = "id" in facts
-        if is_transaction_proof:
-            # The checker does not read the operations and the events, so decoding them may fail.
-            receipt = msgspec.msgpack.decode(encode(facts["receipt"]), type=Receipt)
-            decoded = decode_transaction(chain, facts["transaction"])
-            proven = proven_accounts(decoded.transaction, receipt)
-            return facts | {
-                "id": facts["id"].hex(),
-                "proven_accounts": [format_address(address) for address in proven],
-                "is_given_up": facts["code"] == "ok" and not decoded.transaction.operations,
-                "transaction": transaction_to_json(decoded),
-                "receipt": to_json(receipt),
-            }
-    except (ProofRejected, LedgerError, *DECODING_ERRORS) as error:
-        raise IntegrityViolation(f"the proof is invalid: {error}") from error
-    key = facts["key"]
-    value = facts["value"]
-    if value is None:
-        return facts | {"key": key.hex(), "record": None}
-    return facts | {"key": key.hex(), "value": value.hex(), "record": _record_to_json(key, value)}
-
-
-def _record_to_json(key: bytes, value: bytes) -> Any:
-    """Decode a state value. Return None if its record type is unknown or decoding fails."""
-    try:
-        # The first byte of a state key identifies the record type.
-        return record_to_json(key, msgspec.msgpack.decode(value, type=RECORDS[key[0]]))
-    except (KeyError, *DECODING_ERRORS):
-        return None
-
-
-def _audit_over_http(
-    client: Client,
-    genesis: Genesis,
-    trusted_hashes: dict[Epoch, Digest],
-    on_block: Callable[[int], None],
-) -> Report:
-    """Download and verify the chain of a running node, up to its latest block."""
-    attempts = 0
-    while True:
-        attempts += 1
-        status = client.get("/v1/status")
-        # A node of another chain may have no block yet that would fail the audit.
-        require_equal(status["chain_id"], chain_id(genesis).hex(), "chain id")
-        first_height = _require_height(status, "first_height")
-        try:
-            if first_height == 0:
-                return _verify_blocks(client, Replay(genesis, trusted_hashes), on_block)
-            retained = RetainedHistory(genesis, first_height, trusted_hashes)
-            # A pruned node keeps the block that opened each epoch. These blocks lead from the
-            # genesis to the validator set that signed the first retained block.
-            for epoch in client.items("/v1/epochs"):
-                height = _require_height(epoch)
-                if 0 < height < first_height:
-                    block, certificate, *_ = _download_block(client, height)
-                    require_equal(block.header.height, height, "block height")
-                    retained.add(block, certificate)
-            return _verify_blocks(client, retained, on_block)
-        except ApiProblem as problem:
-            if problem.problem_code != "pruned" or attempts == PRUNED_ATTEMPTS_MAX:
-                raise
-
-
-def _verify_blocks(
-    client: Client, chain: Replay | RetainedHistory, on_block: Callable[[int], None]
-) -> Report:
-    """Verify a node's blocks, from its first retained height to its latest block."""
-    start_height = max(chain.report.first_height, 1)  # Block 0 follows from the genesis file.
-    height = start_height
-    head_height = _latest_height(client)
-    downloads: deque[Future[_BlockResponse]] = deque()  # The blocks from `height` on, in order.
-    while height <= head_height:
-        while len(downloads) < min(READ_AHEAD_BLOCKS, head_height + 1 - height):
-            downloads.append(_start_download(client, height + len(downloads)))
-        # A failed download raises its error only here, so it cannot hide an earlier mismatch.
-        block, certificate, state_root, receipts_root = downloads.popleft().result()
-        if isinstance(chain, Replay):
-            outcome = chain.add(block, certificate)
-            results = f"results of block {height}"
-            require_equal(state_root, outcome.state_root, f"{results}, state_root")
-            require_equal(receipts_root, outcome.receipts_root, f"{results}, receipts_root")
-        else:
-            chain.add(block, certificate)
-        require_equal(block.header.height, height, "block height")
-        on_block(head_height + 1 - start_height)
-        # The last blocks may have no finalization certificate of their own. Only the certificate of
-        # a later block can then prove that they are final, so ask the node for newer blocks.
-        if height == head_height and chain.blocks_since_finalization:
-            head_height = _latest_height(client)
-        height += 1
-    if chain.report.height < chain.report.first_height:
-        raise Mismatch(f"the chain ends before its first retained height {start_height}")
-    return chain.finish()
-
-
-def _start_download(client: Client, height: int) -> Future[_BlockResponse]:
-    """Download a block in a daemon thread.
-
-    Python waits for the threads of a ``ThreadPoolExecutor`` before it exits. With those, a request
-    that hangs would keep the command running after Ctrl-C or a mismatch.
-    """
-    future: Future[_BlockResponse] = Future()
-
-    def download() -> None:
-        try:
-            future.set_result(_download_block(client, height))
-        except Exception as error:
-            future.set_exception(error)
-
-    threading.Thread(target=download, daemon=True).start()
-    return future
-
-
-def _download_block(client: Client, height: int) -> _BlockResponse:
-    try:
-        return _block_decoder.decode(client.download(f"/v1/blocks/{height}"))
-    except DECODING_ERRORS as error:
-        raise Mismatch(f"block {height} cannot be decoded: {error}") from error
-
-
-def _latest_height(client: Client) -> int:
-    return _require_height(client.get("/v1/blocks/latest"))
-
-
-def _require_height(document: object, field: str = "height") -> int:
-    """Return a height from a node's JSON response, or raise ``IntegrityViolation``."""
-    value = document.get(field) if isinstance(document, dict) else None
-    if type(value) is not int or not 0 <= value <= UINT64_MAX:
-        raise IntegrityViolation(
-            f"the node sent an invalid {field}: expected a block number, got {value!r:.40}"
-        )
-    return value
 
 
 def _genesis_source(path: Path | None) -> str:

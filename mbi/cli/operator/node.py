@@ -21,20 +21,18 @@ from mbi.cli.common.base import (
     LocalCommand,
     MbiGroup,
     Session,
+    timeout_option,
 )
 from mbi.cli.common.confirm import YES_OPTION, confirm, terminal_turn
 from mbi.cli.operator.checkpoints import checkpoint_option, collect_checkpoints, parse_checkpoints
 from mbi.cli.operator.home_options import force_option, home_option, members_argument, setup_options
-from mbi.cli.operator.restore import restore
+from mbi.cli.operator.restore import BUSY_TIMEOUT_S, restore_node
 from node import PACKAGE
 
 
 @click.group(cls=MbiGroup)
 def node() -> None:
     """Set up and run a single node."""
-
-
-node.add_command(restore)
 
 
 @node.command(cls=LocalCommand)
@@ -121,6 +119,41 @@ def rejoin(session: Session, /, **options: Any) -> None:
       mbi node rejoin --home HOME --node http://10.0.0.7:26101
     """
     _create_database(session, **options, rejoin=True)
+
+
+@node.command(
+    params=[timeout_option(f"How long to wait for a busy node.  [default: {BUSY_TIMEOUT_S:g}]")],
+)
+@click.argument("source", metavar="URL|FILE|-")
+@setup_options
+@checkpoint_option
+@click.option(
+    "--trust-validator-changes",
+    is_flag=True,
+    help="Accept changes of the validator set without a checkpoint. Use it only for a source that "
+    "you trust, because former validators could have forged the snapshot.",
+)
+@force_option
+def restore(session: Session, /, **options: Any) -> None:
+    r"""Create a node's database from a snapshot.
+
+    The source is the URL of a running node, a file that was downloaded from /v1/snapshot, or - for
+    standard input. The snapshot is verified against the genesis file in the home directory. If the
+    validator set has changed since the genesis, a checkpoint from after the last change is needed
+    too. While the node is busy with another snapshot, the command retries for 10 minutes, or for
+    the time given with --timeout.
+
+    The database appears only when it is complete. A restored validator starts in quarantine. The
+    checks of the quorum and the way to undo the command are those of `mbi node rejoin`. For a new
+    node, pass the genesis and member files with the same options as for `mbi node init`. Exits with
+    code 5 if the snapshot fails verification.
+
+    \b
+    Examples:
+      mbi node restore --home HOME http://10.0.0.7:26101
+      mbi node restore --home HOME --checkpoint 3:9f2c... backup.snapshot
+    """
+    restore_node(session, **options)
 
 
 def _create_database(

@@ -1,4 +1,4 @@
-"""``mbi node restore``: create a node's database from a snapshot.
+"""Creates a node's database from a snapshot, for ``mbi node restore`` and ``mbi pod prepare``.
 
 A snapshot is a stream of frames with the ledger's state and the recent blocks. The first frame is a
 proof of the *head*, the snapshot's last block, and the other frames are checked against the head.
@@ -21,22 +21,18 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-import click
-
-from mbi.cli.common.base import MbiCommand, Session, timeout_option
+from mbi.cli.common.base import Session
 from mbi.cli.common.output import Output
 from mbi.cli.common.signals import interrupt_on_signals
-from mbi.cli.operator.checkpoints import CheckpointRequired, checkpoint_option, parse_checkpoints
-from mbi.cli.operator.home_options import force_option, setup_options
-from mbi.errors import IntegrityViolation, NotReady, UsageError, command_line
+from mbi.cli.operator.checkpoints import CheckpointRequired, parse_checkpoints
+from mbi.errors import NotReady, UsageError, command_line
 from mbi.sdk.client import Client
 from mbi.sdk.queries import SNAPSHOT_PATH
 
 if TYPE_CHECKING:
-    from ledger.genesis import Genesis
-    from ledger.values import Digest, Epoch, Height
+    from ledger.values import Digest, Height
+    from mbi.verify.snapshots import ProvenHead
     from node.history.snapshots.format import FrameReader, Readable
-    from node.history.snapshots.restore import ProvenHead
 
 READ_TIMEOUT_S: Final = 30.0
 """Timeout of each read from the node. The SDK adds the time that the node may need to prepare."""
@@ -46,63 +42,30 @@ RETRY_INTERVAL_S: Final = 5.0
 PROGRESS_INTERVAL_S: Final = 2.0
 
 
-class SnapshotRejected(IntegrityViolation):
-    """The snapshot is forged, truncated, damaged, or older than a checkpoint."""
-
-    code = "invalid_snapshot"
-
-    def __init__(self, cause: Exception | str, advice: str) -> None:
-        super().__init__(f"the snapshot was rejected: {cause}. No database was created; {advice}")
-
-
-@click.command(
-    cls=MbiCommand,
-    params=[timeout_option(f"How long to wait for a busy node.  [default: {BUSY_TIMEOUT_S:g}]")],
-)
-@click.argument("source", metavar="URL|FILE|-")
-@setup_options
-@checkpoint_option
-@click.option(
-    "--trust-validator-changes",
-    is_flag=True,
-    help="Accept changes of the validator set without a checkpoint. Use it only for a source that "
-    "you trust, because former validators could have forged the snapshot.",
-)
-@force_option
-def restore(
+def restore_node(
     session: Session,
     /,
+    *,
     source: str,
     home: Path,
-    genesis_file: Path | None,
-    chain_id: str | None,
-    member_files: tuple[Path, ...],
     checkpoints: tuple[str, ...],
     trust_validator_changes: bool,
     force: bool,
+    genesis_file: Path | None = None,
+    chain_id: str | None = None,
+    member_files: tuple[Path, ...] = (),
 ) -> None:
-    r"""Create a node's database from a snapshot.
+    """Restore a home and print the result. The arguments are those of ``mbi node restore``.
 
-    The source is the URL of a running node, a file that was downloaded from /v1/snapshot, or - for
-    standard input. The snapshot is verified against the genesis file in the home directory. If the
-    validator set has changed since the genesis, a checkpoint from after the last change is needed
-    too. While the node is busy with another snapshot, the command retries for 10 minutes, or for
-    the time given with --timeout.
-
-    The database appears only when it is complete. A restored validator starts in quarantine. The
-    checks of the quorum and the way to undo the command are those of `mbi node rejoin`. For a new
-    node, pass the genesis and member files with the same options as for `mbi node init`. Exits with
-    code 5 if the snapshot fails verification.
-
-    \b
-    Examples:
-      mbi node restore --home HOME http://10.0.0.7:26101
-      mbi node restore --home HOME --checkpoint 3:9f2c... backup.snapshot
+    Raises:
+        SnapshotRejected: The snapshot failed verification.
+        CheckpointRequired: No checkpoint confirms the last change of the validator set.
     """
     from ledger.validators import ValidatorSet
+    from mbi.cli.operator.audit import PROOF_BYTES_MAX
     from mbi.cli.operator.homes import MemberUpdate, install_genesis
     from mbi.cli.operator.recovery import check_recovery
-    from node.history.snapshots.restore import GenesisBlock, restore_home
+    from mbi.verify.snapshots import GenesisBlock, ProvenHead, restore_home
     from node.home.directory import DATA
     from node.home.members import read_members
     from storage.signer import require_no_database
@@ -126,7 +89,7 @@ def restore(
         if _is_url(source):
             check(ValidatorSet(genesis.validators), source.removesuffix(SNAPSHOT_PATH))
         with _read_snapshot(session, source) as reader:
-            head = _verify_head(reader, genesis, trusted_hashes)
+            head = ProvenHead(genesis, reader.read_bytes(PROOF_BYTES_MAX), trusted_hashes)
             latest_trusted_epoch = max(trusted_hashes, default=0)
             if head.last_set_change > latest_trusted_epoch:
                 _report_missing_checkpoint(session, head.last_set_change, trust_validator_changes)
@@ -146,6 +109,7 @@ def _is_url(source: str) -> bool:
 @contextmanager
 def _read_snapshot(session: Session, source: str) -> Iterator[FrameReader]:
     """Yield a reader for the source, and report a failed verification as SnapshotRejected."""
+    from mbi.verify.snapshots import SnapshotRejected
     from node.errors import InvalidSnapshot
     from node.history.snapshots.format import FrameReader
 
@@ -154,35 +118,6 @@ def _read_snapshot(session: Session, source: str) -> Iterator[FrameReader]:
             yield FrameReader(file)
     except InvalidSnapshot as error:
         raise SnapshotRejected(error, "download the snapshot again, or use another node") from error
-
-
-def _verify_head(
-    reader: FrameReader, genesis: Genesis, trusted_hashes: dict[Epoch, Digest]
-) -> ProvenHead:
-    """Verify the snapshot's first frame, which proves the head block and the state root."""
-    from mbi.cli.operator.audit import PROOF_BYTES_MAX, verify_proof
-    from node.history.snapshots.restore import ProvenHead
-
-    proof = reader.read_bytes(PROOF_BYTES_MAX)
-    try:
-        verify_proof(proof, genesis, trusted_hashes)
-    except IntegrityViolation as error:
-        trusted = "genesis and checkpoints" if trusted_hashes else "genesis"
-        advice = f"check your {trusted}, and then try a newer snapshot or another node"
-        raise SnapshotRejected(error, advice) from error
-    head = ProvenHead(genesis, proof)
-    # A new proof can certify an old state, whose retired validators could then lead the node onto a
-    # fork (rule SN10). The header's epoch would not do, because a boundary block belongs to the
-    # epoch before the one that its state is in.
-    state_epoch = head.validators_record.epoch
-    checkpoint_epoch = max(trusted_hashes, default=0)
-    if state_epoch < checkpoint_epoch:
-        raise SnapshotRejected(
-            f"its state is from epoch {state_epoch}, "
-            f"before the checkpoint of epoch {checkpoint_epoch}",
-            "keep the checkpoint, and try a newer snapshot or another node",
-        )
-    return head
 
 
 def _print_result(

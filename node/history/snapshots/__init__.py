@@ -7,5 +7,6 @@ contains the votes that a validator has recorded. See protocol section 11 and AD
 
 * ``format``: the layout of the file.
 * ``export``: reads a snapshot from the database of a running node.
-* ``restore``: verifies a snapshot and builds a database from it.
+
+A node never reads a snapshot. ``mbi.verify.snapshots`` verifies one and builds a database from it.
 """

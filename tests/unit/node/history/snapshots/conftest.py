@@ -16,8 +16,9 @@ from ledger.crypto import verify
 from ledger.genesis import Genesis
 from ledger.instruments.anchors import AnchorRecord
 from ledger.instruments.assets import Burn
-from ledger.values import Amount
-from mbi.cli.operator.audit import PROOF_BYTES_MAX, verify_proof
+from ledger.values import Amount, Digest, Epoch
+from mbi.cli.operator.audit import PROOF_BYTES_MAX
+from mbi.verify.snapshots import GenesisBlock, ProvenHead, restore_store
 from node.core.clock import now_ms
 from node.core.shared import Core
 from node.core.threads import Writer
@@ -25,7 +26,6 @@ from node.history.proofs import Prover
 from node.history.pruning import Pruning
 from node.history.snapshots.export import Export, can_export
 from node.history.snapshots.format import FrameReader
-from node.history.snapshots.restore import GenesisBlock, ProvenHead, restore_store
 from node.home.config import DEV_RETENTION_S_MIN
 from node.home.directory import Database
 from storage.kv import HIGHEST_KEY, LOWEST_KEY, KeyValueStore, MemoryStore
@@ -111,13 +111,13 @@ def export(database: Database) -> list[bytes]:
         return list(snapshot.parts(proof))
 
 
-def restore(genesis: Genesis, data: bytes) -> MemoryStore:
+def restore(
+    genesis: Genesis, data: bytes, checkpoints: dict[Epoch, Digest] | None = None
+) -> MemoryStore:
     """Verify a snapshot, and return the store that it gives."""
     reader = FrameReader(BytesIO(data))
-    proof = reader.read_bytes(PROOF_BYTES_MAX)
-    verify_proof(proof, genesis, {})
+    head = ProvenHead(genesis, reader.read_bytes(PROOF_BYTES_MAX), checkpoints or {})
     store = MemoryStore()
-    head = ProvenHead(genesis, proof)
     restore_store(store, GenesisBlock(genesis), head, reader, lambda *_: None, bytearray)
     return store
 

@@ -23,7 +23,9 @@ from ledger.instruments.governance import SetParameters
 from ledger.records import ValidatorsRecord
 from ledger.state import StateRecord
 from ledger.values import ZERO_DIGEST, Height, encode
+from mbi.cli.operator.checkpoints import parse_checkpoints
 from mbi.errors import IntegrityViolation
+from mbi.verify.snapshots import SnapshotRejected
 from node.errors import InvalidSnapshot
 from node.history.proofs import Prover
 from node.history.snapshots import export as export_module
@@ -50,7 +52,7 @@ from storage.staging import staging_directory
 from storage.state import StateStore
 from tests.cluster.programs import MBI
 from tests.support.chain import Chain, write_batch
-from tests.support.genesis import validator
+from tests.support.genesis import make_network, validator
 from tests.support.operations import pay
 from tests.unit.mbi.commands import mbi, mbi_json
 from tests.unit.mbi.fake_node import FakeNode, http_response, problem, serving
@@ -378,6 +380,18 @@ def snapshot_from_before_a_change(chain: Chain) -> bytes:
     with closing(Export(core_of(chain.records), Prover(chain.records))) as snapshot:
         chain.change_validators(validator("gov-8"))
         return b"".join(snapshot.parts(snapshot.proof() or b""))
+
+
+def test_no_caller_can_skip_the_proof_or_the_checkpoint() -> None:
+    chain = Chain(make_genesis_with_everything())
+    chain.change_validators(without=["com-3"])
+    data = snapshot_from_before_a_change(chain)
+    assert contents(restore(chain.genesis, data))
+    checkpoints = parse_checkpoints((checkpoint(chain, 2).removeprefix("--checkpoint "),))
+    with pytest.raises(SnapshotRejected, match="before the checkpoint of epoch 2"):
+        restore(chain.genesis, data, checkpoints)
+    with pytest.raises(SnapshotRejected, match="the proof is invalid"):
+        restore(make_network(), data)
 
 
 @pytest.mark.parametrize("override", ["", "--trust-validator-changes"])

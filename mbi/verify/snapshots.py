@@ -1,8 +1,8 @@
 """Verifies a snapshot and builds a node's database from it (protocol section 11.2).
 
-``node.history.snapshots.format`` describes the file. Its first frame is a proof file, which the
-caller verifies with the light client. That gives two trusted Merkle roots: the *state root* covers
-all state records, and the *history root* covers all blocks and the results of their execution.
+``node.history.snapshots.format`` describes the file. Its first frame is a proof file, which
+:class:`ProvenHead` verifies. That gives two trusted Merkle roots: the *state root* covers all state
+records, and the *history root* covers all blocks and the results of their execution.
 
 Each block is checked against the history root before it is stored. The state is stored as it
 arrives, and is checked against the state root at the end. The idempotency keys are then checked
@@ -38,7 +38,9 @@ from ledger.records import Asset, Holding, ValidatorsRecord
 from ledger.state import StateProof, StateRecord, build_tree
 from ledger.transaction import Receipt, receipt_leaf, wire_hash
 from ledger.validators import Validator, ValidatorSet
-from ledger.values import DECODING_ERRORS, STATE_KEY_BYTES_MAX, Digest, Height, encode
+from ledger.values import DECODING_ERRORS, STATE_KEY_BYTES_MAX, Digest, Epoch, Height, encode
+from mbi.errors import IntegrityViolation
+from mbi.verify.proofs import verify_proof
 from node.errors import InvalidSnapshot
 from node.history.audit import Mismatch, verify_finalization
 from node.history.snapshots.format import FRAME_RECORDS_MAX, FrameReader, SnapshotBlock
@@ -67,6 +69,15 @@ _IdempotencyFrame: Final = Annotated[
 _decode_receipt: Final = msgspec.msgpack.Decoder(Receipt).decode
 _decode_balances: Final = msgspec.msgpack.Decoder(list[int]).decode
 _decode_holding: Final = msgspec.msgpack.Decoder(Holding).decode
+
+
+class SnapshotRejected(IntegrityViolation):
+    """The snapshot is forged, truncated, damaged, or older than a checkpoint."""
+
+    code = "invalid_snapshot"
+
+    def __init__(self, cause: Exception | str, advice: str) -> None:
+        super().__init__(f"the snapshot was rejected: {cause}. No database was created; {advice}")
 
 
 class _SetChange(NamedTuple):
@@ -120,16 +131,28 @@ class GenesisBlock:
 
 
 class ProvenHead:
-    """The facts that a snapshot's proof file establishes about the snapshot's last block."""
+    """The verified facts about a snapshot's last block. No restore can begin without them."""
 
-    def __init__(self, genesis: Genesis, verified_proof: bytes) -> None:
-        """Read a proof file that the light client has already verified against the genesis.
+    def __init__(self, genesis: Genesis, data: bytes, trusted_hashes: dict[Epoch, Digest]) -> None:
+        """Verify a snapshot's first frame (rules SN1 and SN10).
+
+        Args:
+            genesis: The trusted genesis of the network.
+            data: The frame, which is a proof file.
+            trusted_hashes: The trusted checkpoints, by epoch.
 
         Raises:
+            SnapshotRejected: The proof is invalid, or its state is older than a checkpoint.
             InvalidSnapshot: The file proves something other than the validators record.
         """
         try:
-            proof = msgspec.msgpack.decode(verified_proof, type=_ProofFile)
+            verify_proof(data, genesis, trusted_hashes)
+        except IntegrityViolation as error:
+            trusted = "genesis and checkpoints" if trusted_hashes else "genesis"
+            advice = f"check your {trusted}, and then try a newer snapshot or another node"
+            raise SnapshotRejected(error, advice) from error
+        try:
+            proof = msgspec.msgpack.decode(data, type=_ProofFile)
         except DECODING_ERRORS as error:
             raise InvalidSnapshot(f"its proof is not a proof of the state: {error}") from error
         claim = proof.claim
@@ -140,6 +163,7 @@ class ProvenHead:
         self.state_root = claim.state_root
         self.record_count = claim.leaf.count
         self.validators_record = msgspec.msgpack.decode(claim.leaf.value, type=ValidatorsRecord)
+        self._require_epoch(max(trusted_hashes, default=0))
         self.sets = [ValidatorSet(genesis.validators)]
         """The validator set of each epoch, up to the epoch of the proof's certified header."""
         self.sets += [ValidatorSet(change.next_validators) for change in proof.set_changes]
@@ -149,6 +173,18 @@ class ProvenHead:
         history, _ = History.before_leaf(proof.header.height, proof.history_path).append(leaf)
         self.history_root = history.root
         """The root of the history tree that ends with this block."""
+
+    def _require_epoch(self, checkpoint_epoch: int) -> None:
+        # A new proof can certify an old state, whose retired validators could then lead the node
+        # onto a fork (rule SN10). The header's epoch would not do, because a boundary block belongs
+        # to the epoch before the one that its state is in.
+        state_epoch = self.validators_record.epoch
+        if state_epoch < checkpoint_epoch:
+            raise SnapshotRejected(
+                f"its state is from epoch {state_epoch}, "
+                f"before the checkpoint of epoch {checkpoint_epoch}",
+                "keep the checkpoint, and try a newer snapshot or another node",
+            )
 
     @property
     def last_set_change(self) -> int:
