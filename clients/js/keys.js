@@ -157,5 +157,6 @@ export async function requestSignature(signer, publicKey, message) {
     signature.length === SIGNATURE_BYTES &&
     (await ed25519.verifyAsync(signature, message, publicKey));
   if (isValid) return signature;
-  throw new MbiError("invalid_field", "key.sign did not return a signature by key.publicKey");
+  const problem = "key.sign did not return a signature by key.publicKey, as 64 bytes";
+  throw new MbiError("invalid_field", problem);
 }

@@ -134,7 +134,7 @@ def _find_header(text: str) -> _Header:
     if header is None:
         raise UsageError(
             'no line has the headings "to" (or "address") and "amount", separated by commas, '
-            f"semicolons or tabs; add them, or {_SAVE_AS_UTF8}"
+            f"semicolons or tabs; {_SAVE_AS_UTF8}, with those headings"
         )
     for meaning in dict.fromkeys(COLUMNS.values()):
         if header.meanings.count(meaning) > 1:
@@ -222,7 +222,7 @@ class _ListReader:
             )
         to = self._used_cell(row, "to").lower()
         if not to:
-            raise UsageError("the address is missing")
+            raise UsageError('the address is missing; if this line is the sum, write "Total" in it')
         parse_address(to)
         first_line = self._first_lines.setdefault(to, row.line)
         if first_line != row.line:
@@ -243,7 +243,7 @@ class _ListReader:
             raise UsageError(
                 f"the amount {quote_input(text)} and the next cell could be one amount, "
                 f"{quote_input(f'{text},{following}')}; write the whole amount with a decimal "
-                "point and without commas, as in 1250.00"
+                "point and without commas, as in 1250.00, or give the column such a number format"
             )
         return self._amounts.parse(text, row.line)
 

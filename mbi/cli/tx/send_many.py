@@ -101,8 +101,8 @@ def send_many(
     r"""Pay each line of a CSV file exactly once.
 
     The file needs a header with the columns "to" and "amount", and may have a column "memo", which
-    is public. Amounts are whole units, such as 1250.50. The command shows the sum and asks for
-    confirmation. It sends nothing if a line is invalid, or if the balance is too low.
+    is public. Amounts are written as 1250.50, not in minor units. The command shows the sum and
+    asks for confirmation. It sends nothing if a line is invalid, or if the balance is too low.
 
     A run pays each address at most once, so it is safe to repeat the command. Another --run or
     another sender pays everybody again.
@@ -134,7 +134,11 @@ def send_many(
             "these are new payments, give them a new name with --run",
         )
     elif dry_run:
-        session.output.result(_document(run), f"{_lines_text(count)} to pay; nothing was sent")
+        session.output.result(
+            _document(run),
+            f"{_lines_text(count)} to pay; nothing was sent, and the payees and the signing keys "
+            "were not checked",
+        )
     else:
         _pay(session, run, keys)
 
@@ -180,17 +184,19 @@ def _check(session: Session, run: PayRun) -> Preview:
         raise OperationFailed(
             f"nothing was sent, because the run {run.name} has already used the keys of these "
             "lines; inspect each transaction with `mbi tx status ID`, and remove its line from the "
-            f"file, or choose a new --run if the whole list is a new one:{listing(names)}",
+            "file and from any total; a new --run would pay every line of the file, so choose one "
+            f"only for new payments:{listing(names)}",
             reason=IdempotencyConflict.code,
         )
     balance = _balance(session, run)
     unpaid = run.with_outcome("not_sent")
     if _sum(unpaid) > balance:
+        missing = session.view.amount_text(_sum(unpaid) - balance, run.asset)
         session.unsaved_result = _document(run)
         raise OperationFailed(
             f"nothing was sent, because {run.sender} has only "
             f"{session.view.amount_text(balance, run.asset)}, and must still pay "
-            f"{_summary(session, run, unpaid)}; add the difference, and repeat this command",
+            f"{_summary(session, run, unpaid)}; add {missing}, and repeat this command",
             reason=InsufficientBalance.code,
         )
     values = {"sender": run.sender, "to pay": _summary(session, run, unpaid)}
