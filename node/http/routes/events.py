@@ -17,6 +17,8 @@ A stream's position says how far it has read. In place of an index, a position c
 Blocks are encoded in *slices*, which are the messages of a few consecutive transactions. Other
 tasks can run between slices, and each slice counts against the limit on the client's CPU time. A
 stream that replays old blocks therefore does not delay the streams that follow the latest block.
+If the history index lists a stream's topics, the stream catches up by encoding only the listed
+transactions, each as a slice of its own.
 """
 
 from __future__ import annotations
@@ -26,6 +28,8 @@ from collections import OrderedDict
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import suppress
 from functools import partial
+from heapq import merge
+from itertools import groupby
 from time import monotonic
 from typing import Annotated, Any, Final, NamedTuple
 
@@ -105,6 +109,15 @@ class FeedItem(NamedTuple):
     """The encoded SSE message."""
 
 
+class _SliceKey(NamedTuple):
+    """Determines the transactions of a slice."""
+
+    start: Position
+    """The position of the first transaction."""
+    target_bytes: int
+    """The slice ends with the transaction at which its messages reach this size."""
+
+
 class FeedSlice(NamedTuple):
     """The items of consecutive transactions of one block."""
 
@@ -112,6 +125,14 @@ class FeedSlice(NamedTuple):
     end: Position
     """The position after the slice's last transaction. A block's last slice has the position after
     the whole block instead."""
+
+    def messages(self, after: Position, topics: frozenset[str]) -> bytes:
+        """Return the messages of the items that follow a position and have one of the topics."""
+        return b"".join(
+            item.message
+            for item in self.items
+            if item.position > after and not topics.isdisjoint(item.topics)
+        )
 
     def memory_bytes(self) -> int:
         """Estimate the memory that the slice occupies."""
@@ -258,15 +279,17 @@ async def _stream_messages(
             yield _encode_message(cursor, "lagged", {"resume_from": cursor})
             return
         else:
-            # A stream that is catching up uses the index to skip transactions. In the latest block,
-            # it reads every slice instead. That is cheap, because all streams share the cached
-            # slices of that block.
-            if index_topics and blocks_behind > 1:
-                after = _skip_to_next_match(node, after, index_topics)
-            if after.completed_height < node.progress.height:
+            # A stream that keeps up reads every slice of the latest block. That is cheap, because
+            # all such streams share the cached slices.
+            keeps_up = has_caught_up and blocks_behind == 1
+            # The index can continue only from the end of a transaction.
+            is_between_transactions = after.is_end_of_block or after.event == END_INDEX
+            if index_topics and is_between_transactions and not keeps_up:
+                messages, after = feed.read_matches(after, topics, index_topics)
+            else:
                 messages, after = feed.read(after, topics)
-                if messages:
-                    yield messages
+            if messages:
+                yield messages
 
 
 def _index_topics(topics: frozenset[str]) -> list[Topic]:
@@ -289,28 +312,16 @@ def _index_topics(topics: frozenset[str]) -> list[Topic]:
     return keys
 
 
-def _skip_to_next_match(node: Node, after: Position, topics: list[Topic]) -> Position:
-    """Advance to just before the next transaction that the index lists for any of the topics.
-
-    The cost of catching up then depends on the number of matches, and not on the chain's length.
-    """
-    if after.is_end_of_block:
-        last_read = Location(Height(after.height), index=BLOCK_TRANSACTIONS_MAX - 1)
-    elif after.event == END_INDEX:
-        last_read = Location(Height(after.height), index=after.transaction)
-    else:
-        # The position is at the start of a block or inside a transaction. The index can continue
-        # only from the end of a transaction.
-        return after
-    next_matches = (
-        next(node.queries.locations(topic, last_read, newest_first=False), None) for topic in topics
-    )
-    match = min(filter(None, next_matches), default=None)
-    if match is None or match.height > node.progress.height:
-        return Position(node.progress.height, transaction=END_INDEX)
-    if match.index == 0:
-        return Position(match.height)
-    return Position(match.height, match.index - 1, event=END_INDEX)
+def _matches(node: Node, after: Position, topics: list[Topic]) -> Iterator[Location]:
+    """Iterate over the later transactions that the index lists for any of the topics, in order."""
+    index = BLOCK_TRANSACTIONS_MAX - 1 if after.is_end_of_block else after.transaction
+    last_read = Location(Height(after.height), index=index)
+    lists = [node.queries.locations(topic, last_read, newest_first=False) for topic in topics]
+    # Several topics may list the same transaction.
+    for match, _ in groupby(merge(*lists)):
+        if match.height > node.progress.height:
+            return
+        yield match
 
 
 async def _wait_for_block(node: Node, timeout_s: float) -> None:
@@ -329,7 +340,7 @@ class Feed:
         self.cached_bytes = 0
         """The estimated memory of the cached slices."""
         self._node = node
-        self._cache: OrderedDict[Position, FeedSlice] = OrderedDict()
+        self._cache: OrderedDict[_SliceKey, FeedSlice] = OrderedDict()
 
     def read(self, after: Position, topics: frozenset[str]) -> tuple[bytes, Position]:
         """Read one step past a position: the message of the next block, or the next slice.
@@ -357,19 +368,35 @@ class Feed:
         # negative, so reading starts at 0.
         is_transaction_finished = after.event == END_INDEX
         index = after.transaction + 1 if is_transaction_finished else max(after.transaction, 0)
-        start = Position(after.height, index)
-        feed_slice = self._cache.get(start)
-        if feed_slice is None:
-            feed_slice = self._encode_slice(start)
-            self._add_to_cache(start, feed_slice)
-        messages = b"".join(
-            item.message
-            for item in feed_slice.items
-            if item.position > after and not topics.isdisjoint(item.topics)
-        )
-        return messages, feed_slice.end
+        feed_slice = self._slice(_SliceKey(Position(after.height, index), SLICE_BYTES))
+        return feed_slice.messages(after, topics), feed_slice.end
 
-    def _encode_slice(self, start: Position) -> FeedSlice:
+    def read_matches(
+        self, after: Position, topics: frozenset[str], index_topics: list[Topic]
+    ) -> tuple[bytes, Position]:
+        """Do the same as :meth:`read`, but skip the transactions that the index does not list.
+
+        The cost depends on the number of matches, and not on the chain's length. One call encodes
+        about as many bytes as one slice. ``after`` must be the end of a transaction or a block.
+        """
+        messages = []
+        size_bytes = 0
+        for match in _matches(self._node, after, index_topics):
+            feed_slice = self._slice(_SliceKey(Position(match.height, match.index), target_bytes=0))
+            messages.append(feed_slice.messages(after, topics))
+            size_bytes += sum(len(item.message) for item in feed_slice.items)
+            if size_bytes >= SLICE_BYTES:
+                return b"".join(messages), feed_slice.end
+        return b"".join(messages), Position(self._node.progress.height, transaction=END_INDEX)
+
+    def _slice(self, key: _SliceKey) -> FeedSlice:
+        feed_slice = self._cache.get(key)
+        if feed_slice is None:
+            feed_slice = self._encode_slice(key.start, key.target_bytes)
+            self._add_to_cache(key, feed_slice)
+        return feed_slice
+
+    def _encode_slice(self, start: Position, target_bytes: int) -> FeedSlice:
         height = Height(start.height)
         block = self._node.chain.require_executed(height)
         indices = range(start.transaction, block.header.transaction_count)
@@ -382,12 +409,12 @@ class Feed:
             for item in _transaction_items(position, transaction, format_id):
                 items.append(item)
                 size_bytes += len(item.message)
-            if size_bytes >= SLICE_BYTES and index != indices[-1]:
+            if size_bytes >= target_bytes and index != indices[-1]:
                 return FeedSlice(items=items, end=Position(height, index, event=END_INDEX))
         return FeedSlice(items=items, end=Position(height, transaction=END_INDEX))
 
-    def _add_to_cache(self, start: Position, feed_slice: FeedSlice) -> None:
-        self._cache[start] = feed_slice
+    def _add_to_cache(self, key: _SliceKey, feed_slice: FeedSlice) -> None:
+        self._cache[key] = feed_slice
         self.cached_bytes += feed_slice.memory_bytes()
         while self.cached_bytes > CACHE_BYTES_MAX:
             _, evicted = self._cache.popitem(last=False)  # The slice that was added first.

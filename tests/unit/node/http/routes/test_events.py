@@ -295,40 +295,44 @@ async def test_stream_yields_to_the_event_loop_after_each_block(topics: frozense
     assert read.call_count == 2
 
 
+@pytest.mark.parametrize("slice_bytes", [100, events.SLICE_BYTES])
+@pytest.mark.parametrize("idle_blocks", [0, 10])
 @pytest.mark.parametrize("kind", ["account", "event", "both"])
-async def test_filtered_stream_reads_only_the_blocks_that_match(
-    kind: str, monkeypatch: pytest.MonkeyPatch
+async def test_filtered_stream_encodes_only_the_transactions_that_match(
+    kind: str, idle_blocks: int, slice_bytes: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(events, "SLICE_BYTES", 100)
+    monkeypatch.setattr(events, "SLICE_BYTES", slice_bytes)
     chain = Chain(make_network())
-    for senders in (["com-1", "gov-1", "com-1", "gov-1"], ["com-1"], ["gov-1", "gov-1"]):
+    for senders in (["com-1", "gov-1", "com-1", "gov-1"], ["com-1"], ["gov-1", "com-1", "gov-1"]):
         chain.blocks(10)
         chain.block(*map(chain.anchor, senders))
-    chain.blocks(10)
+    chain.blocks(idle_blocks)
     node = make_observer(chain)
     account = f"account:{format_address(address('gov-1'))}"
-    topics = {"account": {account}, "event": {"event:anchored"}, "both": {account, "asset:ab/C"}}
+    anchored = "event:anchored"
+    topics = {"account": {account, "asset:ab/C"}, "event": {anchored}, "both": {account, anchored}}
 
     async def replay(*topics: str) -> tuple[bytes, int]:
-        """Return the messages of the whole chain, and the number of reads that they took."""
+        """Return the messages of the whole chain, and the number of encoded transactions."""
         feed = events.Feed(node)
         received = b""
         stream_messages = events._stream_messages  # noqa: SLF001
         messages = stream_messages(node, feed, Position(0, END_INDEX), frozenset(topics))
+        encode = events._transaction_items  # noqa: SLF001
         with (
-            patch.object(feed, "read", wraps=feed.read) as read,
+            patch.object(events, "_transaction_items", wraps=encode) as encoded,
             patch.object(events, "_wait_for_block", side_effect=EOFError),
             suppress(EOFError),
         ):
             async for message in messages:
                 received += b"" if b"event: alive" in message else message
-        return received, read.call_count
+        return received, encoded.call_count
 
-    indexed, reads = await replay(*topics[kind])
+    indexed, encoded_count = await replay(*topics[kind])
     # No index covers transaction ids, so this topic makes the stream read every block.
     scanned, _ = await replay(*topics[kind], f"transaction:{'0' * 64}")
     assert indexed == scanned
-    assert indexed.count(b"event: anchored") == reads == (7 if kind == "event" else 4)
+    assert indexed.count(b"event: anchored") == encoded_count == (4 if kind == "account" else 8)
 
 
 async def test_feed_limits_its_work_and_its_cache_by_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
