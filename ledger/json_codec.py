@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import json
 import re
+from codecs import BOM_UTF8
 from collections.abc import Callable, Mapping
 from enum import IntEnum
 from functools import cache
@@ -214,6 +215,10 @@ def load_json(data: bytes, bytes_max: int) -> Any:
             # An escape can produce an unpaired surrogate, and encoding one raises ValueError.
             json.dumps(document, ensure_ascii=False).encode()
     except (ValueError, RecursionError) as error:
+        if isinstance(error, UnicodeDecodeError) or data.startswith(BOM_UTF8):
+            raise InvalidField(
+                "$: not JSON: it must be saved as UTF-8, without a byte order mark"
+            ) from error
         raise InvalidField(f"$: not JSON: {error}") from error
     return document
 

@@ -45,6 +45,10 @@ HASH_BYTES = 32
 SIGNATURE_BYTES = 64
 ZERO_HASH = bytes(HASH_BYTES)
 TREE_ARITY = 16
+PROOF_BYTES_MAX = 64 * 1024 * 1024
+"""Maximum size of a proof file. A typical proof is under 10 KB, but a proof includes every earlier
+change of the validator set. With 100 validators, each change adds 14 KB, so this limit allows more
+than 4,000 changes."""
 PART_BYTES_MAX = 1024 * 1024
 """Size limit of one part of the file, such as a header or the claim. The parts are decoded one at a
 time and limited in size, because one byte of hostile msgpack can decode to 70 bytes of memory."""
@@ -624,7 +628,10 @@ def main(proof_file: str, genesis_file: str, chain_id: str, *checkpoints: str) -
     for checkpoint in checkpoints:
         epoch, _, hash_hex = checkpoint.partition(":")
         trusted_hashes[int(epoch)] = bytes.fromhex(hash_hex)
-    data = Path(proof_file).read_bytes()
+    with Path(proof_file).open("rb") as file:
+        data = file.read(PROOF_BYTES_MAX + 1)
+    if len(data) > PROOF_BYTES_MAX:
+        sys.exit(f"not proven: the file is larger than the limit of {PROOF_BYTES_MAX:,} bytes")
     facts = check_proof(data, bytes.fromhex(chain_id), validators, trusted_hashes)
     print(json.dumps(facts, default=bytes.hex, indent=1))
     if "code" in facts:

@@ -40,7 +40,7 @@ Each module imports only modules that are listed below it:
 * ``torn_log``: removes an unfinished write from the end of LevelDB's log.
 * ``schema``: the layout of every key and value.
 * ``kv``: the key-value interface and its in-memory implementation.
-* ``files``: checks whether a file exists without hiding access errors, and syncs files.
+* ``files``: checks whether a file exists, reads it up to a limit, and syncs it.
 * ``errors``: the exception types.
 
 The package imports ``ledger`` and ``consensus``, and never ``p2p`` or ``node``.

@@ -35,13 +35,18 @@ import psutil
 from msgspec import Struct
 from msgspec.structs import replace
 
+from ledger.errors import TooLarge
 from ledger.validators import chamber_quorum_size, quorum_size
 from mbi.errors import UsageError, command_line
 from node import PACKAGE
 from node.errors import ConfigError
 from node.home.config import load_config
+from storage.files import read_file
 
 ChamberName = Literal["government", "commercial"]
+
+NETWORK_FILE_BYTES_MAX: Final = 16 * 1024 * 1024
+"""Limit on ``network.json``, which has a few hundred bytes for each node and account."""
 
 LOOPBACK: Final = "127.0.0.1"
 PORT_DEFAULT: Final = 26100
@@ -448,7 +453,7 @@ def load_network(directory: Path) -> LocalNetwork:
     """Load ``network.json``, or raise :class:`UsageError` if it is missing or invalid."""
     path = directory / NETWORK_FILE
     try:
-        network = msgspec.json.decode(path.read_bytes(), type=LocalNetwork)
+        network = msgspec.json.decode(read_file(path, NETWORK_FILE_BYTES_MAX), type=LocalNetwork)
         if not network.nodes or not all(NODE_NAME.fullmatch(node.name) for node in network.nodes):
             raise msgspec.ValidationError("it has no nodes, or a node has an invalid name")
     except FileNotFoundError as error:
@@ -456,7 +461,7 @@ def load_network(directory: Path) -> LocalNetwork:
             f"there is no local network in {directory}; select another directory with "
             "--dir DIR, or create one with: " + command_line("localnet", "init", "--dir", directory)
         ) from error
-    except (msgspec.DecodeError, RecursionError) as error:
+    except (msgspec.DecodeError, RecursionError, TooLarge) as error:
         raise UsageError(
             f"{path} is invalid ({error}); create a new network with: mbi localnet init --dir NEW"
         ) from error

@@ -29,9 +29,16 @@ from typing import Final, NamedTuple
 from ledger.block import Block, Header, block_hash
 from ledger.block_rules import EXPIRY_PERIOD_MS, UsedIds, replay_window_start_ms
 from ledger.crypto import SigningKey
-from ledger.errors import LedgerError
+from ledger.errors import LedgerError, TooLarge
 from ledger.execution import execute_genesis
-from ledger.genesis import Genesis, chain_id, genesis_block, parse_genesis, successor_genesis
+from ledger.genesis import (
+    GENESIS_BYTES_MAX,
+    Genesis,
+    chain_id,
+    genesis_block,
+    parse_genesis,
+    successor_genesis,
+)
 from ledger.merkle import History
 from ledger.records import HOLDING_ASSET_OFFSET, EpochRecord, Holding
 from ledger.state import ENCODED_CACHE_BYTES, State
@@ -41,11 +48,11 @@ from ledger.values import Digest, Epoch, PublicKey, Signature, checkpoint_text
 from node.errors import CheckpointMismatch, HaltedError, HomeError
 from node.home.config import NodeConfig
 from node.home.files import replace_file
-from node.home.keyfiles import open_key, read_key, read_passphrase_file
+from node.home.keyfiles import KEY_FILE_BYTES_MAX, open_key, read_key, read_passphrase_file
 from p2p.identity import Identity
 from storage.chain import ChainStore
 from storage.errors import READ_RECOVERY_GUIDE
-from storage.files import path_exists
+from storage.files import path_exists, read_file
 from storage.idempotency import idempotency_entries
 from storage.kv import Batch, KeyValueStore
 from storage.leaf_file import LeafFile
@@ -156,7 +163,7 @@ def read_genesis(home: Path) -> Genesis:
     """
     path = home / "genesis.json"
     try:
-        return parse_genesis(path.read_bytes())
+        return parse_genesis(read_file(path, GENESIS_BYTES_MAX))
     except OSError as error:
         raise HomeError(
             f"{path}: {error.strerror}; copy the network's genesis file to this path"
@@ -403,10 +410,14 @@ class OpenHome(Database):
         if file_name is None or self.genesis.faucet is None:
             return None
         try:
-            seed = (self.path / file_name).read_text(encoding="ascii").strip()
+            seed = bytes.fromhex(read_file(self.path / file_name, KEY_FILE_BYTES_MAX).decode())
         except OSError as error:  # The setting is not quoted, because it may be the seed itself.
             raise HomeError(f"keys.faucet_seed_file cannot be read: {error.strerror}") from None
-        return SigningKey(bytes.fromhex(seed))
+        except TooLarge as error:
+            raise HomeError(f"keys.faucet_seed_file: {error}") from None
+        except ValueError:
+            raise HomeError("keys.faucet_seed_file must have hex digits, saved as UTF-8") from None
+        return SigningKey(seed)
 
     @cached_property
     def faucet_asset(self) -> str | None:

@@ -22,6 +22,9 @@ from storage.files import sync_path
 DEFAULT_FILE_MODE: Final = 0o666
 """The usual mode of a new file. The user's umask removes permissions from it."""
 
+PRIVATE_FILE_MODE: Final = 0o600
+"""The mode of a file that holds a secret."""
+
 SYNC_REFUSALS: Final = (errno.EINVAL, errno.ENOTSUP, errno.EBADF, errno.EACCES, errno.EPERM)
 """The errors which mean that a directory cannot be synced at all, and not that the disk failed.
 Some network file systems do not support it, and a directory may be writable but not readable."""

@@ -7,25 +7,33 @@ from __future__ import annotations
 
 import tomllib
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 import msgspec
 import tomli_w
 
-from ledger.errors import hide_secrets
+from ledger.errors import TooLarge, hide_secrets
 from node.errors import ConfigError
+from storage.files import read_file
 
 T = TypeVar("T")
+
+TOML_BYTES_MAX: Final = 16 * 1024 * 1024
+"""Limit on a file with settings. A real one has a few kilobytes."""
 
 
 def read_toml(path: Path) -> dict[str, Any]:
     """Read a TOML file.
 
     Raises:
-        ConfigError: The file is missing or is not valid TOML.
+        ConfigError: The file is missing, too large, or not valid TOML.
     """
     try:
-        return tomllib.loads(path.read_text(encoding="utf-8"))
+        return tomllib.loads(read_file(path, TOML_BYTES_MAX).decode("utf-8-sig"))
+    except TooLarge as error:
+        raise ConfigError(f"{path}: {error}") from error
+    except UnicodeDecodeError as error:
+        raise ConfigError(f"{path}: the file must be saved as UTF-8") from error
     except FileNotFoundError as error:
         raise ConfigError(f"{path}: file not found; is this the home of a node?") from error
     except (ValueError, RecursionError) as error:

@@ -371,8 +371,8 @@ ASSET_DECIMALS_OPTION: Final = click.Option(
     multiple=True,
     expose_value=False,
     callback=_store_decimals,
-    help="Decimals of an asset, such as issuer/MYR=2, if no node is reachable or the asset does "
-    "not exist yet. Repeatable.",
+    help="Decimals of an asset, such as issuer/MYR=2, as its issuer gives them. Needed if it has "
+    "more than two, does not exist yet, or no node is reachable. Repeatable.",
 )
 OFFLINE_OPTIONS: Final = (CHAIN_ID_OPTION, ASSET_DECIMALS_OPTION)
 """Options that supply the chain id and asset decimals, so that a command can run without a node."""
@@ -411,12 +411,6 @@ PATH: Final = _UserPath(path_type=Path)
 """Parameter type for a path that does not have to exist."""
 PATH_OR_STDOUT: Final = _UserPath(path_type=Path, allow_dash=True)
 """Parameter type for an output file. The value is None for stdout, which ``-`` selects."""
-
-
-def read_file(path: Path, bytes_max: int = 2**24) -> bytes:
-    """Read up to ``bytes_max + 1`` bytes. The extra byte lets the caller detect a larger file."""
-    with path.open("rb") as file:
-        return file.read(bytes_max + 1)
 
 
 def path_segment(text: str) -> str:

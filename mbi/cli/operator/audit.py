@@ -15,6 +15,7 @@ from typing import Final
 import click
 
 from ledger.crypto import sha256
+from ledger.errors import TooLarge
 from ledger.genesis import Genesis, parse_genesis
 from ledger.idempotency import IdempotencyDuplicate
 from ledger.json_codec import from_json
@@ -33,6 +34,7 @@ from ledger.values import (
     validate_asset_id,
 )
 from mbi.check_proof import (
+    PROOF_BYTES_MAX,
     ProofRejected,
     decode_file,
     record_status,
@@ -49,7 +51,6 @@ from mbi.cli.common.base import (
     MbiGroup,
     Session,
     path_segment,
-    read_file,
 )
 from mbi.cli.common.effects import describe_fields
 from mbi.cli.common.node_view import OfflineView
@@ -65,11 +66,8 @@ from mbi.verify.proofs import verify_proof
 from node.history.audit import Mismatch, Report, audit_home
 from node.home.files import create_file
 from storage.errors import StoreCorrupt
+from storage.files import read_file
 
-PROOF_BYTES_MAX: Final = 64 * 1024 * 1024
-"""Maximum size of a proof file. A typical proof is under 10 KB, but a proof includes every earlier
-change of the validator set. With 100 validators, each change adds 14 KB, so this limit allows more
-than 4,000 changes."""
 FILE_NAME_DIGITS: Final = 16
 """Number of hex digits in a proof's default file name."""
 NOT_CHECKED_BY_URL: Final = (
@@ -332,7 +330,10 @@ def check(session: Session, file: Path, genesis: Path, checkpoints: tuple[str, .
     Example:
       mbi audit check payment.proof --genesis genesis.json
     """
-    data = read_file(file, PROOF_BYTES_MAX)
+    try:
+        data = read_file(file, PROOF_BYTES_MAX)
+    except TooLarge as error:
+        raise UsageError(f"{file}: {error}") from error
     trusted_hashes = parse_checkpoints(checkpoints)
     trusted_genesis = read_genesis_file(genesis)
     try:

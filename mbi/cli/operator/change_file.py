@@ -32,10 +32,10 @@ from ledger.json_codec import from_json, load_json, to_json
 from ledger.text import validate_text_fields
 from ledger.validators import VALIDATORS_MAX, ValidatorSet
 from ledger.values import Digest, TimeField, Wire
-from mbi.cli.common.base import read_file
 from mbi.cli.common.confirm import fingerprint
 from mbi.errors import UsageError
 from node.home.files import replace_file
+from storage.files import read_file
 
 FILE_BYTES_MAX: Final = 256 * 1024
 """Maximum size of a change file, which is enough for 128 validators and their signatures."""

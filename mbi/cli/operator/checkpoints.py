@@ -77,11 +77,10 @@ def parse_checkpoints(texts: tuple[str, ...]) -> Checkpoints:
     """Return the hashes in ``EPOCH:HASH`` arguments by epoch, or raise UsageError."""
     hashes: Checkpoints = {}
     for text in texts:
-        match = _CHECKPOINT.fullmatch(text)
+        match = _CHECKPOINT.fullmatch(text.strip().lower())
         if match is None:
             raise UsageError(
-                f"invalid checkpoint {text!r}: expected EPOCH:HASH, "
-                "a number and 64 lower-case hex digits"
+                f"invalid checkpoint {text!r}: expected EPOCH:HASH, a number and 64 hex digits"
             )
         digest = Digest(bytes.fromhex(match[2]))
         if hashes.setdefault(Epoch(int(match[1])), digest) != digest:

@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Final
 
 from ledger.crypto import SigningKey
-from ledger.errors import GenesisError
+from ledger.errors import GenesisError, TooLarge
 from ledger.genesis import GENESIS_BYTES_MAX, Genesis, chain_id, parse_genesis
-from mbi.cli.common.base import Session, read_file
+from mbi.cli.common.base import Session
 from mbi.cli.common.confirm import Preview, change_text, fingerprint
 from mbi.errors import UsageError
 from node.errors import ConfigError
@@ -33,6 +33,7 @@ from node.home.members import (
     validate_distinct,
 )
 from p2p.addresses import join_host_port
+from storage.files import read_file
 
 LOOPBACK_BY_WILDCARD: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 """The loopback address at which the node can be reached, for each wildcard listen address."""
@@ -63,13 +64,15 @@ def load_config_and_keys(home: Path) -> tuple[NodeConfig, tuple[SigningKey, ...]
 
 def read_genesis_file(path: Path) -> Genesis:
     """Read and validate a genesis file. Error messages include the path."""
-    return _parse_genesis_file(path, read_file(path, GENESIS_BYTES_MAX))
+    genesis, _ = _read_genesis_and_content(path)
+    return genesis
 
 
-def _parse_genesis_file(path: Path, content: bytes) -> Genesis:
+def _read_genesis_and_content(path: Path) -> tuple[Genesis, bytes]:
     try:
-        return parse_genesis(content)
-    except GenesisError as error:
+        content = read_file(path, GENESIS_BYTES_MAX)
+        return parse_genesis(content), content
+    except (GenesisError, TooLarge) as error:
         raise GenesisError(f"{path} is not a valid genesis file: {error}") from error
 
 
@@ -94,8 +97,10 @@ def install_genesis(
         UsageError: The chain id is not ``expected_id``, or the home already has another genesis.
     """
     target = home / "genesis.json"
-    content = b"" if file is None else read_file(file, GENESIS_BYTES_MAX)
-    genesis = read_genesis(home) if file is None else _parse_genesis_file(file, content)
+    if file is None:
+        genesis, content = read_genesis(home), b""
+    else:
+        genesis, content = _read_genesis_and_content(file)
     genesis_id = chain_id(genesis).hex()
     if expected_id is not None and expected_id != genesis_id:
         raise UsageError(f"{file or target} has the chain id {genesis_id}, not {expected_id}")

@@ -62,7 +62,7 @@ def restore_node(
         CheckpointRequired: No checkpoint confirms the last change of the validator set.
     """
     from ledger.validators import ValidatorSet
-    from mbi.cli.operator.audit import PROOF_BYTES_MAX
+    from mbi.check_proof import PROOF_BYTES_MAX
     from mbi.cli.operator.homes import MemberUpdate, install_genesis
     from mbi.cli.operator.recovery import check_recovery
     from mbi.verify.snapshots import GenesisBlock, ProvenHead, restore_home

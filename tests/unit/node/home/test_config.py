@@ -97,7 +97,7 @@ def test_an_invalid_setting_in_the_file_names_no_variable(tmp_path: Path) -> Non
 @pytest.mark.parametrize("text", ["[http\n", "\xff"])
 def test_broken_toml_is_a_config_error(tmp_path: Path, text: str) -> None:
     (tmp_path / "config.toml").write_bytes(text.encode("latin-1"))
-    with pytest.raises(ConfigError, match="not valid TOML"):
+    with pytest.raises(ConfigError, match=r"not valid TOML|saved as UTF-8"):
         load_config(tmp_path, {})
 
 

@@ -17,7 +17,7 @@ from ledger.genesis import Genesis
 from ledger.instruments.anchors import AnchorRecord
 from ledger.instruments.assets import Burn
 from ledger.values import Amount, Digest, Epoch
-from mbi.cli.operator.audit import PROOF_BYTES_MAX
+from mbi.check_proof import PROOF_BYTES_MAX
 from mbi.verify.snapshots import GenesisBlock, ProvenHead, restore_store
 from node.core.clock import now_ms
 from node.core.shared import Core
