@@ -252,7 +252,9 @@ def found_university(client: mbi.Client, regulator: mbi.Account, domain: str) ->
             transfer_threshold=1,
             admin_threshold=1,
         ),
-        ops.GrantLicence(holder=organisation, licence_class="membership", until=next_year),
+        ops.GrantLicence(
+            holder=organisation, licence_class="membership", until=next_year, sandbox=None
+        ),
     )
     return Issuer(
         client,

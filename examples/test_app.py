@@ -13,7 +13,7 @@ def test_no_issue_after_the_licence_expires(devnet: Devnet) -> None:
     regulator = devnet.account("gov-1-admin")
     bank = devnet.account("com-1-admin")
     until = devnet.now() + timedelta(days=365)
-    regulator.send(GrantLicence(holder="com-1", licence_class="e_money", until=until))
+    regulator.send(GrantLicence(holder="com-1", licence_class="e_money", until=until, sandbox=None))
     create = CreateAsset(
         asset="com-1/RM", name="RM", asset_class="e_money", decimals=2, issuer=bank.address
     )

@@ -176,8 +176,12 @@ def found_bank(
             transfer_threshold=1,
             admin_threshold=1,
         ),
-        ops.GrantLicence(holder=organisation, licence_class="membership", until=next_year),
-        ops.GrantLicence(holder=organisation, licence_class="deposit", until=next_year),
+        ops.GrantLicence(
+            holder=organisation, licence_class="membership", until=next_year, sandbox=None
+        ),
+        ops.GrantLicence(
+            holder=organisation, licence_class="deposit", until=next_year, sandbox=None
+        ),
     )
     client.account(key).send(
         ops.CreateAsset(

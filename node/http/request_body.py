@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from typing import Any, Final
 
 from aiohttp import web
@@ -98,15 +99,21 @@ async def read_json(request: web.Request) -> Any:
         raise InvalidBody(str(error)) from error
 
 
-def json_body(structure: type[Struct]) -> BodyReader:
-    """Return a reader for a body that is the JSON form of a structure."""
+def json_body(structure: type[Struct], validate: Callable[[Any], None] | None = None) -> BodyReader:
+    """Return a reader for a body that is the JSON form of a structure.
+
+    ``validate`` gets the JSON once it is known to fit the structure, and may raise LedgerError.
+    """
 
     async def read(request: web.Request) -> Struct:
         document = await read_json(request)
         request[CONNECTION].reserve(CHARACTER_BYTES_MAX * request.content.total_bytes)
         try:
-            return from_json(structure, document)
+            body = from_json(structure, document)
+            if validate is not None:
+                validate(document)
         except LedgerError as error:
             raise InvalidBody(str(error)) from error
+        return body
 
     return read

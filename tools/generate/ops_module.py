@@ -18,10 +18,12 @@ from msgspec.structs import FieldInfo, fields
 
 from ledger.instruments.assets import SetAsset
 from ledger.instruments.governance import ChangeNetwork
+from ledger.instruments.organisations import GrantLicence
 from ledger.instruments.settlements import AffirmSettlement
 from ledger.instruments.titles import Share
 from ledger.json_codec import field_types, union_members
 from ledger.operation import Operation
+from ledger.records import AssetPolicy
 from ledger.registry import OPERATIONS
 from ledger.values import Address, Amount, TimeMs
 from tools.generate.docstrings import class_description, field_description
@@ -31,8 +33,8 @@ LINE_LENGTH: Final = 100
 
 DEFAULTS: Final = {"salt": "0", "witnesses": "()", "scope": '""', "basis": '""'}
 """Defaults for fields that the protocol requires but that most callers leave empty."""
-ALWAYS_REQUIRED: Final = {(SetAsset, "terms")}
-"""Optional fields for which None erases a stored value, so the caller must choose it explicitly."""
+ALWAYS_REQUIRED: Final = {(SetAsset, "terms"), (GrantLicence, "sandbox")}
+"""Optional fields that decide whether a stored value stays, so the caller must choose None."""
 CHANGES: Final = union_members(field_types(ChangeNetwork)["change"])
 
 HEADER: Final = '''\
@@ -52,6 +54,8 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Final, Literal
+
+from msgspec import UNSET, UnsetType
 
 
 @dataclass(frozen=True)
@@ -149,6 +153,11 @@ class _Generator:
         default = _default(structure, field, annotation)
         if (structure, name) == (AffirmSettlement, "secret"):
             default = "field(default=None, repr=False)"
+        if structure is AssetPolicy:  # `SetAsset` must tell an omitted field from a stated one.
+            description += f" The default is {default}, but ``SetAsset`` requires a value."
+            kind, separator, none = annotation.partition(" | ")
+            annotation = f"{kind} | UnsetType{separator}{none}"
+            default = "UNSET"
         line = f"    {name}: {annotation}" + ("" if default is None else f" = {default}")
         return [line, _docstring(description)] if description else [line]
 

@@ -13,13 +13,17 @@ from __future__ import annotations
 
 import os
 import stat
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Annotated, BinaryIO
 
 from msgspec import Meta
 
 from ledger.errors import LedgerError
+from ledger.instruments.settlements import AffirmSettlement
 from ledger.json_codec import from_json, load_json, to_json
+from ledger.omissions import validate_request_restrictions
+from ledger.operation import Operation
 from ledger.registry import AnyOperation
 from ledger.text import validate_text_fields
 from ledger.transaction import OPERATIONS_MAX
@@ -30,7 +34,8 @@ from mbi.errors import OperationFailed, UsageError
 from mbi.results import Json
 from mbi.sdk.settlements import Terms
 from mbi.sdk.transactions import FILE_BYTES_MAX, signed_wire
-from node.home.files import create_file
+from node.home.files import DEFAULT_FILE_MODE, PRIVATE_FILE_MODE, create_file, replace_file
+from storage.files import read_bounded
 
 
 class UnsignedTransaction(Wire, frozen=True):
@@ -54,8 +59,7 @@ class _Attachments(Wire, frozen=True):
 def load_file(session: Session, file: BinaryIO) -> UnsignedTransaction | bytes:
     """Return a file's draft or signed bytes, and pass the file's terms to ``session.view``."""
     try:
-        # Read one byte more than the limit, so that load_json detects a file that is too large.
-        document = load_json(file.read(FILE_BYTES_MAX + 1), FILE_BYTES_MAX)
+        document = load_json(read_bounded(file, FILE_BYTES_MAX), FILE_BYTES_MAX)
         content: UnsignedTransaction | bytes
         if isinstance(document, dict) and "tx" in document:
             content = signed_wire(document)
@@ -63,6 +67,7 @@ def load_file(session: Session, file: BinaryIO) -> UnsignedTransaction | bytes:
             terms = from_json(_Attachments, attachments).terms
         else:
             content = from_json(UnsignedTransaction, document)
+            validate_request_restrictions(document)
             terms = content.terms
             if content.idempotency_key is not None:
                 validate_idempotency_key(content.idempotency_key)
@@ -101,23 +106,44 @@ def signed_document(wire: bytes, terms: tuple[Terms, ...]) -> Json:
     return {"tx": wire.hex(), **attachments}
 
 
-def encode_file(document: Json) -> bytes:
-    """Return the content of a transaction file."""
+def _holds_secret(operations: Iterable[Operation]) -> bool:
+    return any(
+        isinstance(operation, AffirmSettlement) and operation.secret is not None
+        for operation in operations
+    )
+
+
+def _encode_file(document: Json) -> bytes:
     return f"{json_text(document)}\n".encode()
 
 
-def write_file(session: Session, document: Json, out: Path | None, summary: Json) -> None:
+def replace_draft(path: Path, draft: UnsignedTransaction) -> None:
+    """Replace a draft's file. It keeps its permissions, unless the draft holds a secret."""
+    mode = PRIVATE_FILE_MODE if _holds_secret(draft.operations) else None
+    replace_file(path, _encode_file(to_json(draft)), mode)
+
+
+def write_file(
+    session: Session,
+    document: Json,
+    operations: Iterable[Operation],
+    out: Path | None,
+    summary: Json,
+) -> None:
     """Write a transaction to a new file or to stdout, as JSON even without ``--json``.
 
     Args:
         session: The command's session.
         document: The content of the file.
+        operations: The transaction's operations. If one holds the secret of a hash lock, only the
+            file's owner can read the file.
         out: The new file, or None for stdout.
         summary: Fields that ``--json`` prints together with the name of the new file. They are
             ignored if ``out`` is None, because stdout then carries ``document`` itself.
     """
     if out is not None:
-        create_file(out, encode_file(document))
+        mode = PRIVATE_FILE_MODE if _holds_secret(operations) else DEFAULT_FILE_MODE
+        create_file(out, _encode_file(document), mode)
         session.output.result({"file": str(out), **summary}, f"wrote {out}")
     elif not print_json(json_text(document)):
         raise OperationFailed("the transaction was not written, because stdout is a closed pipe")

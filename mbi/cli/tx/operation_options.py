@@ -23,7 +23,7 @@ from __future__ import annotations
 import contextlib
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from hashlib import file_digest
 from pathlib import Path
 from types import NoneType
@@ -36,9 +36,9 @@ from ledger.crypto import SigningKey
 from ledger.errors import InvalidField, quote_input
 from ledger.instruments.assets import CreateAsset, SetAsset
 from ledger.instruments.freezes import FreezeAccount
-from ledger.json_codec import base_type, codec_for, field_types, from_json
+from ledger.instruments.organisations import GrantLicence
+from ledger.json_codec import base_type, codec_for, field_types
 from ledger.operation import Operation
-from ledger.records import AssetPolicy
 from ledger.text import validate_text_fields
 from ledger.values import (
     AMOUNT_MAX,
@@ -55,7 +55,8 @@ from ledger.values import (
 )
 from mbi.cli.common.base import MINOR_UNITS_ADVICE, Session, expand_tilde, require_asset_id
 from mbi.cli.common.units import asset_of, is_relative_time, is_structure, parse_time
-from mbi.errors import NotReady, UsageError
+from mbi.cli.tx.restrictions import current_policy, current_sandbox
+from mbi.errors import UsageError
 from mbi.sdk.requests import NO_COMMAS_RULE, THOUSANDS_SEPARATOR, minor_units
 
 OPTION_DEFAULTS: Final = {
@@ -133,6 +134,8 @@ def parse_operation(
     option_texts: Mapping[str, str | None],
     *,
     is_repeatable: bool = False,
+    earlier: Sequence[Operation] = (),
+    no_sandbox: bool = False,
 ) -> Operation:
     """Build an operation from command-line values, and validate it.
 
@@ -143,6 +146,8 @@ def parse_operation(
             value is None for an omitted option.
         is_repeatable: Whether the request has an idempotency key. Relative times are then
             refused, because they would make each repeat a different request.
+        earlier: The operations of the draft to which this one is added.
+        no_sandbox: Whether ``grant_licence`` got ``--no-sandbox``.
 
     Returns:
         The operation.
@@ -164,7 +169,7 @@ def parse_operation(
                 # exist yet, so its decimals cannot be looked up. They come from the field
                 # `decimals`, which is declared earlier and has already been parsed.
                 parser = parser._replace(decimals=values["decimals"])
-            values[field.name] = _parse_nested(parser, operation_type, field, option_texts)
+            values[field.name] = _parse_nested(parser, operation_type, field, option_texts, earlier)
         elif (text := option_texts[field.name]) is None:
             # `keys` is declared before the thresholds, so it has already been parsed.
             if field.name in THRESHOLD_FIELDS and len(values["keys"]) > 1:
@@ -181,6 +186,8 @@ def parse_operation(
             flag = OptionField(field.name, operation_type, field, is_required=False).flag
             values[field.name] = parser.parse(text, field.type, flag)
     operation = operation_type(**values)
+    if isinstance(operation, GrantLicence):
+        operation = _with_default_sandbox(session, operation, earlier, no_sandbox=no_sandbox)
     validate_text_fields(operation)
     operation.validate()
     return operation
@@ -191,6 +198,7 @@ def _parse_nested(
     operation_type: type[Operation],
     field: FieldInfo,
     option_texts: Mapping[str, str | None],
+    earlier: Sequence[Operation],
 ) -> Wire | None:
     """Build a structure inside an operation from the options of its fields."""
     structure: type[Wire] = base_type(field.type)
@@ -211,27 +219,24 @@ def _parse_nested(
     if operation_type is SetAsset and omitted:
         # The operation replaces the asset's whole policy. Using the default for an omitted option
         # could silently lift a restriction, so the asset's current value is used instead.
-        return structs.replace(_current_policy(parser, omitted), **values)
+        asset = require_asset_id(str(parser.asset))
+        flags = [option.flag for option in omitted]
+        return structs.replace(current_policy(parser.session, earlier, asset, flags), **values)
     return structure(**values)
 
 
-def _current_policy(parser: _ValueParser, omitted: list[OptionField]) -> AssetPolicy:
-    view = parser.session.view
-    asset = require_asset_id(str(parser.asset))
-    flags = ", ".join(option.flag for option in omitted)
-    # An outdated policy would undo later changes, and /readyz/reads tolerates a minute of them.
-    if view.status is not None and not view.status["ready"]:
-        raise NotReady(
-            f"the node is not ready ({view.status['reason']}), so its policy of {asset} may be "
-            f"out of date; ask another node with --node URL, or also specify {flags}"
-        )
-    response = view.get(f"/v1/assets/{asset}")
-    if response is None:
-        raise UsageError(
-            f"the current policy of {asset} could not be read from a node; "
-            f"check the id and the node, or also specify {flags}"
-        )
-    return from_json(AssetPolicy, response["asset"]["policy"])
+def _with_default_sandbox(
+    session: Session, grant: GrantLicence, earlier: Sequence[Operation], *, no_sandbox: bool
+) -> GrantLicence:
+    """Keep the limits of the licence that a grant replaces, unless its options decide on them."""
+    if grant.sandbox is not None and no_sandbox:
+        raise UsageError("specify either --no-sandbox or the limits of a sandbox, not both")
+    if grant.sandbox is not None or no_sandbox:
+        return grant
+    sandbox = current_sandbox(session, earlier, grant.holder, grant.licence_class)
+    if sandbox is not None:
+        session.output.note("the licence keeps its sandbox limits; --no-sandbox would lift them")
+    return structs.replace(grant, sandbox=sandbox)
 
 
 class _ValueParser(NamedTuple):

@@ -14,6 +14,7 @@ from msgspec import Meta, Struct
 from ledger.errors import LedgerError
 from ledger.instruments.accounts import address_of
 from ledger.json_codec import base_type, field_types, validate_asset_ids
+from ledger.omissions import validate_request_restrictions
 from ledger.registry import AnyOperation
 from ledger.transaction import (
     NO_SIGNATURE,
@@ -51,7 +52,8 @@ class PrepareRequest(Struct):
     """The Ed25519 public key that will sign."""
     operations: Annotated[tuple[AnyOperation, ...], Meta(max_length=OPERATIONS_MAX)]
     """The operations, with amounts in minor units. A field may be omitted if it can be null or has
-    a default. An empty list gives up the idempotency key, and allows no memo."""
+    a default, except for the `sandbox` of `grant_licence` and the fields of the `policy` of
+    `set_asset`. An empty list gives up the idempotency key, and allows no memo."""
     sender: Address | None = None
     """The sending account. The default is the address that is derived from `public_key`."""
     memo: Annotated[str, Meta(max_length=MEMO_BYTES_MAX)] = ""
@@ -76,7 +78,7 @@ class PreparedTransaction(ResponseModel):
     sender: Address
 
 
-@post("/v1/transactions/prepare", json_body(PrepareRequest))
+@post("/v1/transactions/prepare", json_body(PrepareRequest, validate_request_restrictions))
 async def prepare_transaction(node: Node, body: PrepareRequest) -> PreparedTransaction:
     """Encode a transaction for signing.
 

@@ -66,6 +66,7 @@ class FakeNode:
             "/readyz": {"ready": True, "checks": []},
             "/v1/status": self.status,
             "/v1/peers": {"items": []},
+            "/v1/licences": [],
             "/v1/assets/issuer/MYR": {"asset": {"id": "issuer/MYR", "decimals": 2}},
             SUBMIT: {"status": "finalized", "height": 4},
             LOOKUP: {"id": ID, "status": "pending"},

@@ -146,12 +146,20 @@ def test_anchor_of_a_pruned_block_has_no_transaction(
     assert (anchor["transaction"], anchor["height"]) == (None, None)
 
 
-LICENCE_IN_SECONDS = {
+LICENCE_WITHOUT_SANDBOX = {
     "type": "grant_licence",
     "holder": "com-2",
     "licence_class": "e_money",
     "scope": "",
-    "until_ms": 1830268799,
+    "until_ms": 1830268799000,
+}
+LICENCE_IN_SECONDS = LICENCE_WITHOUT_SANDBOX | {"until_ms": 1830268799, "sandbox": None}
+PARTIAL_POLICY = {
+    "type": "set_asset",
+    "asset": "issuer/MYR",
+    "issuer": format_address(address_of(SigningKey(bytes(32)).public_key)),
+    "policy": {"transfer_max": "5", "day_max": None},
+    "is_paused": False,
 }
 LICENCE_FOR_MALFORMED_ASSET = LICENCE_IN_SECONDS | {
     "until_ms": 1830268799000,
@@ -168,6 +176,8 @@ def anchor_of(reference: str) -> dict[str, str]:
     [
         ({"idempotency_key": ""}, "$.idempotency_key"),
         ({"idempotency_key": "invoice 17"}, "$.idempotency_key"),
+        ({"operations": [LICENCE_WITHOUT_SANDBOX]}, "$.operations[0]: missing sandbox;"),
+        ({"operations": [PARTIAL_POLICY]}, "missing holder_authorisation, memo_required;"),
         ({"idempotencyKey": "a"}, "unknown field"),
         ({"operations": [anchor_of("not valid")]}, "reference"),
         (

@@ -1,0 +1,84 @@
+"""Finds the restrictions that an operation would replace, so that omitted options keep them.
+
+``set_asset`` replaces an asset's whole policy, and ``grant_licence`` a licence's sandbox limits.
+The current values come from an earlier operation of the same draft, or else from a node.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from ledger.instruments.assets import CreateAsset, SetAsset
+from ledger.instruments.organisations import GrantLicence, Licence, Sandbox
+from ledger.json_codec import from_json
+from ledger.operation import Operation
+from ledger.records import FUNGIBLE_CLASSES, AssetClass, AssetPolicy
+from mbi.cli.common.base import Session
+from mbi.errors import NotReady, UsageError
+
+
+def current_policy(
+    session: Session, earlier: Sequence[Operation], asset: str, omitted_flags: Sequence[str]
+) -> AssetPolicy:
+    """Return the policy that an asset has after the ``earlier`` operations.
+
+    Raises:
+        NotReady: The node's records may be out of date.
+        UsageError: There is no node, or it does not know the asset.
+    """
+    for operation in reversed(earlier):
+        if isinstance(operation, CreateAsset | SetAsset) and operation.asset == asset:
+            return operation.policy
+    remedy = f"also specify {', '.join(omitted_flags)}"
+    _reject_unready_node(session, f"policy of {asset}", remedy)
+    response = session.view.get(f"/v1/assets/{asset}")
+    if response is None:
+        raise UsageError(
+            f"the current policy of {asset} could not be read from a node; "
+            f"check the id and the node, or {remedy}"
+        )
+    return from_json(AssetPolicy, response["asset"]["policy"])
+
+
+def current_sandbox(
+    session: Session, earlier: Sequence[Operation], holder: str, licence_class: AssetClass
+) -> Sandbox | None:
+    """Return the limits that a licence has after the ``earlier`` operations, even if it has ended.
+
+    Returns:
+        The limits, or None if the holder has a full licence of the class, or none.
+
+    Raises:
+        NotReady: The node's records may be out of date.
+        UsageError: There is no node.
+    """
+    if licence_class not in FUNGIBLE_CLASSES:  # Only these classes can have a sandbox.
+        return None
+    wanted = (holder, licence_class)
+    for grant in reversed(earlier):
+        if isinstance(grant, GrantLicence) and (grant.holder, grant.licence_class) == wanted:
+            return grant.sandbox
+    remedy = (
+        "state the limits with the --sandbox options, or grant a full licence with --no-sandbox"
+    )
+    _reject_unready_node(session, f"licence of {holder}", remedy)
+    if session.view.status is None:
+        raise UsageError(
+            f"the current licence of {holder} is unknown, because {session.view.offline_reason}; "
+            f"choose another node with --node URL, or {remedy}"
+        )
+    for item in session.client().items("/v1/licences"):
+        licence = from_json(Licence, item)
+        if (licence.holder, licence.licence_class) == wanted:
+            return licence.sandbox
+    return None
+
+
+def _reject_unready_node(session: Session, subject: str, remedy: str) -> None:
+    # An outdated record would undo later changes, and /readyz/reads tolerates a minute of them.
+    status = session.view.status
+    if status is not None and not status["ready"]:
+        raise NotReady(
+            f"the node is not ready ({status['reason']}), so its {subject} may be out of date; "
+            f"ask another node with --node URL, or {remedy}"
+        )
