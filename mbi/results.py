@@ -25,9 +25,10 @@ class Event:
     report a new block, the outcome of a transaction, or the state of consensus.
     """
 
-    cursor: str | None
+    cursor: str
     """The position of this event. Pass it as ``after`` to ``Client.events`` to resume the stream,
-    on any node. It is None for the events of a receipt, and for the type ``consensus``."""
+    on any node. The events of a receipt and the type ``consensus`` have no position. Their cursor
+    is ``""``, which ``after`` refuses."""
     type: str
     """The type of a ledger event, such as ``transferred``, or else ``block``, ``transaction`` or
     ``consensus``."""

@@ -75,9 +75,15 @@ class AsyncClient:
         retry: bool = True,
         headers: Mapping[str, str] | None = None,
         ssl_context: ssl.SSLContext | None = None,
+        decimals: Mapping[str, int] | None = None,
     ) -> None:
         self._pool = NodePool(
-            urls, chain_id=chain_id, timeout_s=timeout, retry=retry, headers=headers
+            urls,
+            chain_id=chain_id,
+            timeout_s=timeout,
+            retry=retry,
+            headers=headers,
+            decimals=decimals,
         )
         self._connections = _Connections(ssl_context)
         self._merger: Merger | None = None
@@ -184,7 +190,7 @@ class AsyncClient:
     def items(
         self, path: str, *, limit: int | None = None, **query: str | int | None
     ) -> AsyncGenerator[Json, None]:
-        """Yield the items of all pages of a list, or only the first ``limit`` items."""
+        """Yield the items of all pages of a list. See :meth:`mbi.Client.items`."""
         return self._iterate(queries.items(self._pool, path, limit, query), self._perform)
 
     async def download(self, path: str, **query: str | int | None) -> bytes:

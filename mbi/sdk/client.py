@@ -54,6 +54,9 @@ class Client:
             ready. Only a request that was rate limited is repeated. This suits interactive tools.
         headers: Additional headers for every request, such as a proxy's token.
         ssl_context: The TLS settings, for a private certificate authority or a client certificate.
+        decimals: The decimal places of assets by id, as their issuers give them. To send a decimal
+            amount of an asset with more than two, state them here. Sending raises
+            :class:`mbi.UsageError` if they are missing, or if the node contradicts them.
 
     Raises:
         UsageError: An argument is malformed. No node is contacted until the first call.
@@ -67,9 +70,15 @@ class Client:
         retry: bool = True,
         headers: Mapping[str, str] | None = None,
         ssl_context: ssl.SSLContext | None = None,
+        decimals: Mapping[str, int] | None = None,
     ) -> None:
         self._pool = NodePool(
-            urls, chain_id=chain_id, timeout_s=timeout, retry=retry, headers=headers
+            urls,
+            chain_id=chain_id,
+            timeout_s=timeout,
+            retry=retry,
+            headers=headers,
+            decimals=decimals,
         )
         self._connections = Connections(ssl_context)
         self._close_count = 0
@@ -262,8 +271,8 @@ class Client:
                 the first block.
 
         Raises:
-            UsageError: The address is malformed, the cursor does not belong to this chain, or
-                :meth:`close` was called after this method.
+            UsageError: The address is malformed, the cursor is empty or does not belong to this
+                chain, or :meth:`close` was called after this method.
             ApiProblem: All nodes have deleted the blocks that follow the cursor (code ``pruned``).
         """
         return self._listen(streams.deposits(self._pool, address, after))
@@ -305,7 +314,13 @@ class Client:
     def items(
         self, path: str, *, limit: int | None = None, **query: str | int | None
     ) -> Generator[Json, None, None]:
-        """Yield the items of all pages of a list, or only the first ``limit`` items."""
+        """Yield the items of all pages of a list, or only the first ``limit`` items.
+
+        Raises:
+            ApiProblem: An account's statement or transactions were requested without a start, and
+                would reach into blocks that all nodes have deleted (code ``pruned``). With
+                ``order="asc"`` this is raised at once, and otherwise after the last item.
+        """
         return self._iterate(queries.items(self._pool, path, limit, query), self._perform)
 
     def download(self, path: str, **query: str | int | None) -> bytes:

@@ -29,6 +29,7 @@ import msgspec
 from ledger.errors import PicklableError, quote_input
 from mbi.errors import ApiProblem, MbiError, NotReady, Unreachable, UsageError
 from mbi.results import Json
+from mbi.sdk.decimals import parse_stated_decimals
 from mbi.sdk.responses import is_nodes_error, is_nodes_result
 from mbi.sdk.steps import (
     JSON,
@@ -141,6 +142,7 @@ class NodePool:
         timeout_s: float,
         retry: bool,
         headers: Mapping[str, str] | None,
+        decimals: Mapping[str, int] | None,
     ) -> None:
         if not urls:
             raise UsageError("a client needs at least one node URL, such as http://127.0.0.1:26101")
@@ -157,7 +159,11 @@ class NodePool:
         self.min_height = 0
         """The greatest height that this client has seen."""
         self.decimals: dict[str, int] = {}
-        """Cache of the decimal places of assets, which never change."""
+        """Cache of the decimal places of assets, which never change, as a node has claimed them."""
+        self.stated_decimals = {} if decimals is None else parse_stated_decimals(decimals)
+        """The decimal places that the application has stated, by asset id."""
+        self.signing_decimals: dict[str, int] = {}
+        """The entries of ``decimals`` that have been accepted for converting amounts to sign."""
         self.is_development_chain = False
         """Whether the genesis has been verified to describe a development network."""
         self.retry = retry

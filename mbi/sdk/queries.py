@@ -13,7 +13,9 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 from datetime import datetime, timedelta
 from decimal import Decimal
+from http import HTTPStatus
 from typing import Any, Final
+from urllib.parse import parse_qsl
 
 import msgspec
 
@@ -33,12 +35,13 @@ from mbi.errors import (
     UsageError,
 )
 from mbi.results import Event, Json, Receipt
+from mbi.sdk.decimals import validate_claim
 from mbi.sdk.pool import NOT_FOUND, Call, NodePool, require_real_timeout
 from mbi.sdk.requests import validate_address
 from mbi.sdk.responses import KEYS_PATH
 from mbi.sdk.steps import MSGPACK, SNAPSHOT, Emit, Read, Sleep, Steps
 from mbi.sdk.transactions import Transaction
-from mbi.sdk.urls import Query, plain_text
+from mbi.sdk.urls import Query, plain_text, request_target
 
 SNAPSHOT_PATH: Final = "/v1/snapshot"
 PAGE_ITEMS_MAX: Final = 100
@@ -58,6 +61,9 @@ the client's clock is somewhat fast or slow."""
 CLOCK_TOLERANCE_MS: Final = 2_000
 """If a development node's time is this close to the local time, the client uses it without
 verifying the genesis."""
+
+_ACCOUNT_HISTORY: Final = re.compile(r"/v1/accounts/[^/]+/(statement|transactions)")
+"""Matches the paths of the two lists that cover a period of an account's history."""
 
 
 # --- The clock ------------------------------------------------------------------------------------
@@ -205,17 +211,58 @@ def snapshot(pool: NodePool) -> Steps[None]:
 
 def items(pool: NodePool, path: str, limit: int | None, query: Query) -> Steps[None]:
     """Emit the items of a list, page by page, up to ``limit`` items in total."""
+    history_order = _order_of_whole_history(path, query)
     page_query = dict(query)
     count = 0
+
+    def lacks_history(page: Json) -> bool:
+        # Each page may come from another node, so only the page at the oldest end can tell.
+        if history_order is None or page["first_height"] == 0:
+            return False
+        if history_order == "asc":
+            return page_query.get("cursor") is None
+        return page["next_cursor"] is None and count + len(page["items"]) != limit
+
     while limit is None or count < limit:
         page_size = PAGE_ITEMS_MAX if limit is None else min(PAGE_ITEMS_MAX, limit - count)
         page = yield from pool.get(path, limit=page_size, **page_query)
+        for _ in pool.nodes[1:]:
+            if not lacks_history(page):
+                break
+            pool.avoid(pool.nodes[0])  # The next node may be an archive.
+            page = yield from pool.get(path, limit=page_size, **page_query)
+        is_cut_off = lacks_history(page)
+        if is_cut_off and history_order == "asc":
+            raise _pruned(page)
         for item in page["items"]:
             yield Emit(item)
             count += 1
+        if is_cut_off:
+            raise _pruned(page)
         if page["next_cursor"] is None:
             return
         page_query["cursor"] = page["next_cursor"]
+
+
+def _order_of_whole_history(path: str, query: Query) -> str | None:
+    """Return the order of a request for an account's history without a start, or else None.
+
+    If a request has a start, the node itself refuses a period that it has pruned.
+    """
+    route, _, query_text = request_target(path, query).partition("?")
+    parameters = dict(parse_qsl(query_text))
+    order = parameters.get("order", "desc")
+    starts_at_cursor = order == "asc" and "cursor" in parameters
+    has_start = "from" in parameters or "from_height" in parameters or starts_at_cursor
+    return order if _ACCOUNT_HISTORY.fullmatch(route) and not has_start else None
+
+
+def _pruned(page: Json) -> ApiProblem:
+    detail = (
+        f"the node has no history before block {page['first_height']}, so the list would be "
+        "incomplete; ask an archive node, or give the list a start with the parameter `from`"
+    )
+    return ApiProblem(HTTPStatus.GONE.value, "pruned", detail)
 
 
 # --- Amounts --------------------------------------------------------------------------------------
@@ -244,6 +291,21 @@ def decimals(pool: NodePool, asset: str) -> Steps[int]:
             f"there is no asset {quote_input(asset)}; an asset id looks like issuer/MYR"
         )
     return places
+
+
+def signing_decimals(pool: NodePool, asset: str) -> Steps[int]:
+    """Return the decimal places with which to convert an amount that will be signed.
+
+    Raises:
+        UsageError: The node's number cannot be accepted, or no number is known.
+    """
+    stated = pool.stated_decimals.get(asset)
+    if stated is not None and (yield from find_decimals(pool, asset)) is None:
+        return stated  # The limit of a sandbox may be for an asset that does not exist yet.
+    claimed = yield from decimals(pool, asset)
+    validate_claim(asset, claimed, stated, source="the client's argument `decimals`")
+    pool.signing_decimals[asset] = claimed
+    return claimed
 
 
 def to_decimal(pool: NodePool, minor_units: str, asset: str) -> Steps[Decimal]:
@@ -403,7 +465,7 @@ def to_receipt(document: Json, *, replayed: bool = False) -> Receipt:
     ``replayed`` means that the transaction came from an earlier use of the same idempotency key.
     """
     events = tuple(
-        Event(cursor=None, type=event["type"], transaction_id=document["id"], data=event)
+        Event(cursor="", type=event["type"], transaction_id=document["id"], data=event)
         for event in document["events"]
     )
     return Receipt(id=document["id"], height=document["height"], replayed=replayed, events=events)

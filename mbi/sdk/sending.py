@@ -117,13 +117,14 @@ class Sender:
         """Convert a request's operations, and fetch the decimals of each asset that needs them."""
         from mbi.sdk.conversion import ledger_operations  # This import is slow.
 
+        decimals = self._pool.signing_decimals
         while True:
             try:
-                return ledger_operations(request, self._pool.decimals)
+                return ledger_operations(request, decimals)
             except DecimalsUnknown as error:
                 asset = error.asset
-            # This fills `self._pool.decimals`.
-            yield Share("decimals", asset, queries.decimals(self._pool, asset))
+            places = yield Share("decimals", asset, queries.signing_decimals(self._pool, asset))
+            decimals = decimals | {asset: places}
 
 
 def _chain_id(pool: NodePool) -> Steps[str]:

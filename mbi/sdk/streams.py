@@ -69,7 +69,6 @@ def deposits(pool: NodePool, address: str, after: str | None) -> Steps[None]:
             giver = None if giver_field is None else event.data[giver_field]
             if giver == address:
                 continue  # For example, a cancelled settlement has returned the account's funds.
-            assert event.cursor is not None
             assert event.transaction_id is not None
             settlement_id = event.data.get("settlement")
             memo = None if settlement_id is not None else (event.data["memo"] or "")
@@ -104,6 +103,12 @@ class _Reader:
         *,
         from_first_block: bool = True,
     ) -> None:
+        if after == "":
+            raise UsageError(
+                "`after` is empty, like the cursor of an event from a receipt or about consensus, "
+                "which has no position; pass the cursor of the last deposit or other event that "
+                "you have processed from a stream"
+            )
         self._pool = pool
         self._topics = ",".join(topics)
         self._cursor = after
@@ -136,7 +141,7 @@ class _Reader:
                 self._pool.observe_height(data["height"])
             id_field = "id" if message["event"] == "transaction" else "transaction"
             return Event(
-                cursor=message.get("id"),
+                cursor=message.get("id", ""),
                 type=message["event"],
                 transaction_id=data.get(id_field),
                 data=data,

@@ -39,6 +39,7 @@ from mbi.errors import ApiProblem, OperationFailed, Unreachable, UsageError
 from mbi.results import Json
 from mbi.sdk import queries
 from mbi.sdk.client import Client, run_steps
+from mbi.sdk.decimals import validate_agreement, validate_claim
 from mbi.sdk.pool import NOT_FOUND
 from mbi.sdk.requests import to_time_ms
 from mbi.sdk.settlements import Terms, verify_terms
@@ -61,6 +62,7 @@ class NodeView:
         self._client = client
         self._stated_chain_id = chain_id
         self._stated_decimals = dict(stated_decimals)
+        self._created_decimals: dict[str, int] = {}
         self._responses: dict[str, Json | None] = {}
         self._decimals: dict[str, int | None] = {}
         self._terms: dict[Digest, Terms] = {}
@@ -228,20 +230,33 @@ class NodeView:
     def expect_assets(self, operations: Iterable[Operation]) -> None:
         """Remember the decimals of the assets that these operations will create."""
         for operation in operations:
-            # Creating an asset that already exists will fail, so ignore that operation's decimals.
-            if isinstance(operation, CreateAsset) and self._chain_decimals(operation.asset) is None:
-                self._stated_decimals.setdefault(operation.asset, operation.decimals)
+            if isinstance(operation, CreateAsset):
+                self._created_decimals.setdefault(operation.asset, operation.decimals)
 
     def decimals(self, asset: str) -> int | None:
-        """Return an asset's decimals from the node, or else as stated, or None if unknown."""
+        """Return the decimals with which to show an amount, or None if they are unknown."""
         on_chain = self._unstated_decimals(asset)
         stated = self._stated_decimals.get(asset)
-        if on_chain is not None and stated not in (None, on_chain):
-            raise UsageError(f"{asset} has {on_chain} decimals, but --asset-decimals says {stated}")
-        return stated if on_chain is None else on_chain
+        if on_chain is None:
+            return self._created_decimals.get(asset) if stated is None else stated
+        # Creating an asset that already exists will fail, so ignore that operation's decimals.
+        validate_agreement(asset, on_chain, stated, source="--asset-decimals")
+        return on_chain
 
     def require_decimals(self, asset: str) -> int:
-        """Return an asset's decimals, or raise an error that says how to supply them."""
+        """Return the decimals with which to convert an amount that will be signed.
+
+        Raises:
+            UsageError: The asset does not exist, or the node's number cannot be accepted
+                (:mod:`mbi.sdk.decimals`).
+            Unreachable: There is no node, and no number was stated.
+        """
+        claimed = self._unstated_decimals(asset)
+        if claimed is not None:
+            created = self._created_decimals.get(asset)
+            validate_agreement(asset, claimed, created, source="the draft that creates it")
+            stated = self._stated_decimals.get(asset)
+            validate_claim(asset, claimed, stated, source="--asset-decimals")
         decimals = self.decimals(asset)
         if decimals is not None:
             return decimals

@@ -1,0 +1,68 @@
+"""Decides which decimals convert an amount that is about to be signed.
+
+A signature covers minor units. A node that claimed six decimals for an asset with two would make
+``"12.50"`` pay 125,000.00. A node is therefore believed only up to two decimals, and the signer
+*states* any larger number. The SDK and the ``mbi`` command share this rule.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from ledger.errors import quote_input
+from ledger.records import DECIMALS_MAX
+from ledger.values import validate_asset_id
+from mbi.errors import UsageError
+from mbi.sdk.requests import as_usage_error
+from mbi.sdk.urls import plain_text
+
+BELIEVED_DECIMALS_MAX: Final = 2
+"""Most currencies have two decimals. They need no setting, and no node can inflate them."""
+
+
+def parse_stated_decimals(decimals: object) -> dict[str, int]:
+    """Return a copy of a client's argument ``decimals``, or raise :class:`UsageError`."""
+    if not isinstance(decimals, Mapping):
+        raise UsageError(f"decimals must map asset ids to numbers, got {quote_input(decimals)}")
+    stated = {str(plain_text(asset)): number for asset, number in decimals.items()}
+    for asset, number in stated.items():
+        with as_usage_error():
+            validate_asset_id(asset)
+        if type(number) is not int or not 0 <= number <= DECIMALS_MAX:
+            raise UsageError(
+                f"the decimals of {asset} must be an int from 0 to {DECIMALS_MAX}, "
+                f"got {quote_input(number)}"
+            )
+    return stated
+
+
+def validate_agreement(asset: str, claimed: int, stated: int | None, source: str) -> None:
+    """Raise :class:`UsageError` if a node contradicts the decimals that ``source`` has stated."""
+    if stated not in (None, claimed):
+        raise UsageError(
+            f"the node claims that {asset} has {claimed} decimals, but {source} says {stated}; "
+            "check the number with the asset's issuer, and use another node if this one is wrong"
+        )
+
+
+def validate_claim(asset: str, claimed: int, stated: int | None, source: str) -> None:
+    """Check that the decimals that a node claims may convert an amount to sign.
+
+    Args:
+        asset: The asset id.
+        claimed: The node's number.
+        stated: The signer's number, or None.
+        source: The option or argument with which the signer states a number.
+
+    Raises:
+        UsageError: The numbers differ, or the node's is too large to believe and none is stated.
+    """
+    validate_agreement(asset, claimed, stated, source)
+    if stated is None and claimed > BELIEVED_DECIMALS_MAX:
+        # The message has nothing to paste, because that would only repeat the node's claim.
+        raise UsageError(
+            f"the node claims that {asset} has {claimed} decimals, and a false claim would "
+            "multiply the amount; check the number with the asset's issuer, and state it with "
+            f"{source}"
+        )
