@@ -167,7 +167,7 @@ export interface GrantLicence {
   licence_class: "e_money" | "deposit" | "security" | "commodity" | "voucher" | "land" | "property" | "receivable" | "goods" | "membership" | "enforcement";
   scope: string;
   until_ms: number;
-  sandbox?: {
+  sandbox: {
     asset: string;
     supply_max: string;
     holders_max: number;
@@ -278,10 +278,10 @@ export interface SetAsset {
   asset: string;
   issuer: string;
   policy: {
-    holder_authorisation?: boolean;
-    transfer_max?: string | null;
-    day_max?: string | null;
-    memo_required?: boolean;
+    holder_authorisation: boolean;
+    transfer_max: string | null;
+    day_max: string | null;
+    memo_required: boolean;
   };
   is_paused: boolean;
   terms?: string | null;

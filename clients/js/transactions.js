@@ -7,6 +7,7 @@
 import { sha256 } from "./vendor/sha2.js";
 import {
   BYTES_32,
+  MbiError,
   expect,
   hex,
   integer,
@@ -32,6 +33,8 @@ const OPERATIONS_MAX = 100;
 const TRANSACTION_VERSION = 1;
 const YEAR_2000_MS = 946_684_800_000;
 const IDEMPOTENCY_KEY = /^[A-Za-z0-9][A-Za-z0-9._:/-]{0,63}$/;
+const POLICY = LAYOUTS.set_asset.fields.find(({ name }) => name === "policy").type;
+const POLICY_FIELDS = POLICY.fields.map(({ name }) => name);
 /** The operations of `giveUp`. Any other empty list is a mistake, which would use up its key. */
 export const NO_OPERATIONS = Object.freeze([]);
 
@@ -41,8 +44,30 @@ function operationsToWire(operations) {
   const wire = toWire(operations, list(anyOperation, OPERATIONS_MAX), "operations");
   for (const [index, operation] of operations.entries()) {
     rejectSeconds(operation.until_ms, `operations[${index}].until_ms`);
+    validateRestrictionsStated(operation, `operations[${index}]`);
   }
   return wire;
+}
+
+/** Two operations replace stored restrictions, so an omitted field would lift one. */
+function validateRestrictionsStated(operation, path) {
+  if (operation.type === "set_asset") {
+    const missing = POLICY_FIELDS.filter((name) => operation.policy[name] === undefined);
+    if (missing.length > 0) {
+      throw new MbiError(
+        "invalid_field",
+        `${path}.policy: missing ${missing.join(", ")}; this replaces the whole policy, so ` +
+          "state the asset's current value for each field that should not change",
+      );
+    }
+  }
+  if (operation.type === "grant_licence" && operation.sandbox === undefined) {
+    throw new MbiError(
+      "invalid_field",
+      `${path}: missing sandbox; this replaces the holder's licence, so state its current ` +
+        "limits to keep them, or null for a full licence",
+    );
+  }
 }
 
 /** An empty or undefined key is an error, because paying without the key would not be safe. */

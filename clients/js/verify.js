@@ -369,7 +369,7 @@ export async function verifyProof(bytes, trusted) {
     check(epoch in headers, code, `The proof ends before epoch ${epoch}, which has a checkpoint.`);
     const openingHash = headers[epoch].previous_boundary_hash;
     check(
-      checkpoint === openingHash,
+      String(checkpoint).trim().toLowerCase() === openingHash,
       code,
       `Epoch ${epoch} opens with block ${openingHash}, but the checkpoint is ${checkpoint}.`,
     );

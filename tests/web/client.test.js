@@ -167,6 +167,8 @@ test("the proofs in the test vectors verify, but not with other validators or ch
   await assert.rejects(verifyVector("present", { validators: trusted.validators.slice(1) }), {
     code: "light_foreign_header",
   });
+  const [epoch, hash] = proofs.checkpoints[0].split(":");
+  await verifyVector("present", { checkpoints: { [epoch]: `${hash.toUpperCase()}\n` } });
   for (const checkpoints of [{ 1: proofs.chain_id }, { 4: proofs.chain_id }]) {
     await assert.rejects(verifyVector("present", { checkpoints }), {
       code: "light_checkpoint_mismatch",

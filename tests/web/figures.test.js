@@ -46,7 +46,7 @@ function registration(organisation, key) {
 
 function licence(holder, licenceClass) {
   const terms = { licence_class: licenceClass, scope: "", until_ms: Date.now() + 86_400_000 };
-  return { type: "grant_licence", holder, ...terms };
+  return { type: "grant_licence", holder, ...terms, sandbox: null };
 }
 
 test("a shop's voucher called Ringgit never appears without its issuer", async () => {

@@ -339,6 +339,20 @@ test("a time in seconds is not signed", async () => {
   await assert.rejects(signing, { ...INVALID, message: /until_ms.*not seconds/ });
 });
 
+test("an omitted restriction is not signed", async () => {
+  const sign = (operation) => client.sign(key, key.address, [operation]);
+  const terms = { holder: "com-2", licence_class: "e_money", scope: "", until_ms: 1830268799000 };
+  const licence = { type: "grant_licence", ...terms, sandbox: undefined };
+  await assert.rejects(sign(licence), { ...INVALID, message: /missing sandbox;/ });
+  await sign({ ...licence, sandbox: null });
+
+  const change = { type: "set_asset", asset: "issuer/MYR", issuer: key.address, is_paused: false };
+  const policy = { transfer_max: "5", day_max: null };
+  const message = /missing holder_authorisation, memo_required;/;
+  await assert.rejects(sign({ ...change, policy }), { ...INVALID, message });
+  await sign({ ...change, policy: { ...policy, holder_authorisation: true, memo_required: false } });
+});
+
 test("a failed transaction does not use up its key", async () => {
   const options = { idempotencyKey: randomUUID() };
   const failure = { code: "insufficient_balance", message: /does not cancel other attempts/ };

@@ -21,6 +21,8 @@ _SCALAR_TYPES: Final = {
     "integer": "number",
     "boolean": "boolean",
 }
+_STATED_FIELDS: Final = {("set_asset", "policy"), ("grant_licence", "sandbox")}
+"""The fields that the client requires in full (:mod:`ledger.omissions`)."""
 
 
 def declarations() -> str:
@@ -30,7 +32,9 @@ def declarations() -> str:
     for name, operation in wire_schema().operations.items():
         interface = name.title().replace("_", "")
         members = [f'type: "{name}"']
-        members += [_member(field.name, field.type, depth=1) for field in operation.fields]
+        for field in operation.fields:
+            is_stated = (name, field.name) in _STATED_FIELDS
+            members.append(_member(field.name, field.type, depth=1, is_stated=is_stated))
         parts.append(f"export interface {interface} {_object(members, depth=0)}\n")
         names.append(interface)
     alternatives = "".join(f"\n  | {name}" for name in names)
@@ -45,25 +49,29 @@ def _object(members: list[str], depth: int) -> str:
     return f"{{\n{lines}{indent}}}"
 
 
-def _member(name: str, wire_type: dict[str, Any], depth: int) -> str:
-    if wire_type.get("optional"):
-        return f"{name}?: {_type(wire_type, depth)} | null"
-    marker = "?" if "default" in wire_type else ""
-    return f"{name}{marker}: {_type(wire_type, depth)}"
+def _member(name: str, wire_type: dict[str, Any], depth: int, *, is_stated: bool = False) -> str:
+    """Format a member. With ``is_stated``, neither it nor its own members may be omitted."""
+    may_be_omitted = wire_type.get("optional") or "default" in wire_type
+    marker = "?" if may_be_omitted and not is_stated else ""
+    null = " | null" if wire_type.get("optional") else ""
+    return f"{name}{marker}: {_type(wire_type, depth, is_stated=is_stated)}{null}"
 
 
-def _fields(record: dict[str, Any], depth: int) -> list[str]:
-    return [_member(field["name"], field["type"], depth + 1) for field in record["fields"]]
+def _fields(record: dict[str, Any], depth: int, *, is_stated: bool = False) -> list[str]:
+    return [
+        _member(field["name"], field["type"], depth + 1, is_stated=is_stated)
+        for field in record["fields"]
+    ]
 
 
-def _type(wire_type: dict[str, Any], depth: int) -> str:
+def _type(wire_type: dict[str, Any], depth: int, *, is_stated: bool = False) -> str:
     match wire_type["kind"]:
         case "choice":
             return " | ".join(f'"{name}"' for name in wire_type["names"])
         case "list":
             return f"ReadonlyArray<{_type(wire_type['item'], depth)}>"
         case "record":
-            return _object(_fields(wire_type, depth), depth)
+            return _object(_fields(wire_type, depth, is_stated=is_stated), depth)
         case "union":
             return " | ".join(
                 _object([f'type: "{name}"', *_fields(member, depth)], depth)
