@@ -82,10 +82,8 @@ def read_payments(data: bytes, amounts: AmountColumn) -> list[Payment]:
         amounts: Converts the amounts of this file.
 
     Raises:
-        UsageError: The file is too large, has no header or no payments, or has bad lines.
+        UsageError: The file has no header or no payments, or has bad lines.
     """
-    if len(data) > LIST_BYTES_MAX:
-        raise UsageError(f"it is larger than {LIST_BYTES_MAX >> 20} MiB; split it")
     text = data.decode("utf-8-sig", errors="replace")
     reader = _ListReader(_find_header(text), amounts)
     reader.read(text)

@@ -9,7 +9,7 @@ from typing import Any, BinaryIO, Final, NoReturn, get_args
 import click
 
 from ledger.crypto import SigningKey
-from ledger.errors import AccountUnknown, InsufficientBalance, quote_input
+from ledger.errors import AccountUnknown, InsufficientBalance, TooLarge, quote_input
 from ledger.instruments.accounts import address_of
 from ledger.values import format_address, time_text
 from mbi.cli.common.base import (
@@ -40,6 +40,7 @@ from mbi.errors import (
 )
 from mbi.results import Json
 from mbi.sdk.client import Client
+from storage.files import read_bounded
 
 RUN_NAME: Final = re.compile(r"[a-z0-9][a-z0-9-]{0,20}")
 """With a slash and an address, the longest name fills the 64 characters of an idempotency key. A
@@ -144,7 +145,10 @@ def send_many(
 
 
 def _read_list(session: Session, file: BinaryIO, asset: str) -> list[Payment]:
-    data = file.read(LIST_BYTES_MAX + 1)  # The extra byte shows that a file is too large.
+    try:
+        data = read_bounded(file, LIST_BYTES_MAX)
+    except TooLarge as error:
+        raise UsageError(f"nothing was sent, because of {file.name}: {error}; split it") from error
     session.view.require_node()
     decimals = session.view.require_decimals(asset)
     try:

@@ -18,6 +18,7 @@ from tests.unit.mbi.fake_node import ID
 pytestmark = pytest.mark.usefixtures("keys", "node")
 
 IMPORT = "keys import copy --unencrypted --file input"
+SEND_MANY = "tx send-many input --from alice --asset issuer/MYR --run may"
 
 
 def save(content: bytes) -> Path:
@@ -28,7 +29,7 @@ def save(content: bytes) -> Path:
 
 
 @pytest.mark.parametrize(
-    "command", [IMPORT, "tx decode input", "audit check input --genesis input"]
+    "command", [IMPORT, "tx decode input", "audit check input --genesis input", SEND_MANY]
 )
 def test_huge_file_is_called_too_large(command: str) -> None:
     os.truncate(save(b""), 2**31)  # A sparse file takes no space.

@@ -166,8 +166,7 @@ def test_unusable_file_is_refused_with_its_cause(text: str | bytes, message: str
     assert message in refusal(text)
 
 
-def test_limits_on_size_and_payments(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert "larger than 32 MiB" in refusal(bytes(payment_list.LIST_BYTES_MAX + 1))
+def test_limit_on_payments(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(payment_list, "PAYMENTS_MAX", 2)
     assert len(read(FORMS["total"])) == 2
     assert "more than 2 payments" in refusal(f"{CLEAN}{C},1,")
