@@ -260,7 +260,8 @@ def _order_of_whole_history(path: str, query: Query) -> str | None:
 def _pruned(page: Json) -> ApiProblem:
     detail = (
         f"the node has no history before block {page['first_height']}, so the list would be "
-        "incomplete; ask an archive node, or give the list a start with the parameter `from`"
+        "incomplete; ask an archive node, or give a start after that block, as in "
+        'items(path, **{"from": DATE})'
     )
     return ApiProblem(HTTPStatus.GONE.value, "pruned", detail)
 

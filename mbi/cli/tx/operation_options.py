@@ -235,7 +235,11 @@ def _with_default_sandbox(
         return grant
     sandbox = current_sandbox(session, earlier, grant.holder, grant.licence_class)
     if sandbox is not None:
-        session.output.note("the licence keeps its sandbox limits; --no-sandbox would lift them")
+        supply = session.view.amount_text(sandbox.supply_max, sandbox.asset)
+        session.output.note(
+            f"the licence keeps its sandbox limits of {supply} and {sandbox.holders_max} holders; "
+            "--no-sandbox would lift them"
+        )
     return structs.replace(grant, sandbox=sandbox)
 
 

@@ -71,6 +71,7 @@ def test_renewal_keeps_the_limits_even_of_an_ended_licence(node: FakeNode) -> No
     assert granted_sandbox() is None
     node.documents["/v1/licences"].append(licence_fields)
     assert granted_sandbox() == SANDBOX
+    assert "keeps its sandbox limits of 1000 minor units of bank/COIN" in mbi(GRANT).err
     assert granted_sandbox("--no-sandbox") is None
     assert "not both" in mbi_error(f"{GRANT} --no-sandbox {LIMITS}")
 
