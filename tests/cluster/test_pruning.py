@@ -165,7 +165,7 @@ def test_nobody_pays_twice_and_a_wiped_validator_returns_from_a_snapshot(tmp_pat
             False,
         )
         assert "ask an archive" in mbi(f"tx status {original.id} {node_option}", 4).err
-        with mock.patch("mbi.cli.tx.sending.WAIT_TIMEOUT_S", 0):
+        with mock.patch("mbi.cli.tx.outcomes.WAIT_TIMEOUT_S", 0):
             assert "ask an archive" in mbi(f"tx wait {original.id} {node_option}", 4).err
 
         # No peer can provide the chain from the genesis any more.
