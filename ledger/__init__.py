@@ -10,6 +10,7 @@ Each module imports only from the lines below it in this list:
 - ``genesis``: the genesis file and the initial state.
 - ``failures``: describes a failed transaction for people.
 - ``json_codec``, ``state``, ``block_rules``: the JSON form, the Merkle state, and body validation.
+- ``omissions``: the fields that a client must state before it signs.
 - ``movements``: the changes to balances that follow from a receipt, for statements.
 - ``transaction``: signing, decoding and receipts.
 - ``registry``: lookup tables of all operation, event and record types.

@@ -16,6 +16,7 @@ The modules form layers, and none imports from a layer above its own::
     conversion              converting operations to the ledger's types
     requests, keys          requests and their arguments; private keys
     pool, connections       choosing a node for each HTTP request; blocking HTTP connections
+    decimals                which decimals may convert an amount to sign
     steps, urls             the steps that the generators yield; node URLs and credentials
     responses               telling a node's documents from those of a proxy
 """

@@ -10,11 +10,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from ledger.errors import quote_input
+from ledger.errors import InvalidName, quote_input
 from ledger.records import DECIMALS_MAX
 from ledger.values import validate_asset_id
 from mbi.errors import UsageError
-from mbi.sdk.requests import as_usage_error
 from mbi.sdk.urls import plain_text
 
 BELIEVED_DECIMALS_MAX: Final = 2
@@ -27,8 +26,10 @@ def parse_stated_decimals(decimals: object) -> dict[str, int]:
         raise UsageError(f"decimals must map asset ids to numbers, got {quote_input(decimals)}")
     stated = {str(plain_text(asset)): number for asset, number in decimals.items()}
     for asset, number in stated.items():
-        with as_usage_error():
+        try:
             validate_asset_id(asset)
+        except InvalidName as error:
+            raise UsageError(f"decimals: {error}") from error
         if type(number) is not int or not 0 <= number <= DECIMALS_MAX:
             raise UsageError(
                 f"the decimals of {asset} must be an int from 0 to {DECIMALS_MAX}, "
