@@ -173,6 +173,14 @@ class Mempool:
         """Return why a transaction was dropped, if the reason is still remembered."""
         return self._drop_reasons.get(transaction_id)
 
+    def known_ids(self) -> Iterator[Digest]:
+        """Iterate over the ids of the pending transactions, and of those with a ``drop_reason``.
+
+        The mempool must not change meanwhile.
+        """
+        yield from self._by_id
+        yield from self._drop_reasons
+
     def oldest(self, count: int) -> list[Entry]:
         """Return up to ``count`` pending transactions, oldest first."""
         return list(islice(self._by_hash.values(), count))

@@ -36,6 +36,8 @@ const PAGE_MODULES = {
   problems: "problem",
   verify: "verify",
 };
+/** The pages whose id is a hash or an address. The API accepts those only in lower case. */
+const LOWER_CASE_ID_PAGES = ["tx", "account", "block", "settlement"];
 
 // --- Header and footer ---------------------------------------------------------------------------
 
@@ -205,10 +207,12 @@ function App({ path, visitId, Page }) {
   const { isStale, chainChanges, network } = useLive();
   const pageKey = `${chainChanges} ${network?.state === "halted"} ${visitId}`;
   const [pageName, ...idSegments] = path.split("/").map(decodeSegment);
+  const typedId = idSegments.join("/");
+  const id = LOWER_CASE_ID_PAGES.includes(pageName) ? typedId.toLowerCase() : typedId;
   return html`
     <${Header} path=${path} />
     <main id="content" class=${isStale ? "stale" : ""} tabindex="-1">
-      <${Page} key=${pageKey} pageName=${pageName} id=${idSegments.join("/")} />
+      <${Page} key=${pageKey} pageName=${pageName} id=${id} />
     </main>
     <${Footer} />`;
 }

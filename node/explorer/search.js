@@ -1,26 +1,46 @@
 // The search field in the site header, with its list of suggestions.
 import { html, useRef, useState } from "./vendor/preact-htm.js";
-import { request } from "./api.js";
+import { NODE_URL, request } from "./api.js";
+import { live } from "./live.js";
 
 const ARROW_STEPS = { ArrowDown: 1, ArrowUp: -1 };
+const NO_SELECTION = -1;
 
 const MAY_BE_MORE = "There may be more. Type the whole id.";
+const MAY_BE_IMITATED = "A shortened id can be imitated. Compare the whole id before you choose.";
 /** A statement shows memos and idempotency keys, so an empty result could be read as "not paid". */
 const NOT_SEARCHED = "Memos and idempotency keys are not searched.";
+const MAY_BE_BEHIND = "No results on this node, which is not ready and may lack the latest blocks.";
 
-/** Return the `items` that match a query, and a `note` if they are not the whole answer. */
+/**
+ * Return the `items` that match a query, and a `note` if they are not the whole answer. If
+ * `isShortened` is set, no item may be opened unless the user has chosen it.
+ */
 async function fetchResults(query) {
   if (!query) return null;
   try {
     const response = await request(`/v1/search?q=${encodeURIComponent(query)}`);
-    const { items, has_more: hasMore, first_height: firstHeight } = response;
-    if (items.length > 0) return hasMore ? { items, note: MAY_BE_MORE } : { items };
-    const scope = firstHeight ? `since block ${firstHeight}` : "on this chain";
-    const outcome = hasMore ? MAY_BE_MORE : `No results ${scope}.`;
-    return { items, note: `${outcome} ${NOT_SEARCHED}` };
+    const { has_more: hasMore, is_shortened: isShortened } = response;
+    const items = response.items.length > 0 ? response.items : linkedPages(query);
+    if (items.length === 0) return { items, note: `${explainNoResults(response)} ${NOT_SEARCHED}` };
+    const notes = [isShortened && MAY_BE_IMITATED, hasMore && MAY_BE_MORE];
+    return { items, isShortened, note: notes.filter(Boolean).join(" ") };
   } catch (error) {
     return { items: [], note: `The search failed. ${error.message}` };
   }
+}
+
+/** The node finds the object in a link. This finds the pages without one, such as Orders. */
+function linkedPages(query) {
+  if (!query.startsWith(`${NODE_URL}/`)) return [];
+  const page = query.slice(NODE_URL.length);
+  return [{ kind: "Page", name: page, page }];
+}
+
+function explainNoResults({ has_more: hasMore, first_height: firstHeight }) {
+  if (live.status?.ready === false) return MAY_BE_BEHIND;
+  if (hasMore) return MAY_BE_MORE;
+  return firstHeight ? `No results since block ${firstHeight}.` : "No results on this chain.";
 }
 
 /** The search field. It calls `navigate` with the path of the chosen result. */
@@ -32,23 +52,28 @@ export function Search({ navigate }) {
   const input = useRef();
   const hasResults = Boolean(results?.length);
 
-  /** Show and return the results for the field's text, unless the user has moved on meanwhile. */
+  /**
+   * Show the results for the field's text, unless the user has moved on meanwhile. Return the one
+   * that is selected, if any.
+   */
   async function search() {
     latestRequest.current += 1;
     const thisRequest = latestRequest.current;
     const query = input.current.value.trim();
     const latest = await fetchResults(query);
-    if (thisRequest !== latestRequest.current) return [];
+    if (thisRequest !== latestRequest.current) return undefined;
     setResponse(latest && { ...latest, query });
-    setSelected(0);
-    return latest?.items ?? [];
+    const index = latest?.isShortened ? NO_SELECTION : 0;
+    setSelected(index);
+    return latest?.items[index];
   }
 
   function onKeyDown(event) {
     const step = ARROW_STEPS[event.key];
     if (step && hasResults) {
       event.preventDefault();
-      setSelected((selected + step + results.length) % results.length);
+      const next = selected + step;
+      setSelected(next < 0 ? results.length - 1 : next % results.length);
     }
     if (event.key === "Escape") close();
   }
@@ -57,7 +82,7 @@ export function Search({ navigate }) {
     event.preventDefault();
     // On a slow link, the list may still show the results for an earlier text.
     const isCurrent = hasResults && response.query === input.current.value.trim();
-    const result = isCurrent ? results[selected] : (await search())[0];
+    const result = isCurrent ? results[selected] : await search();
     if (result) open(result);
   }
 
@@ -102,7 +127,7 @@ export function Search({ navigate }) {
       aria-autocomplete="list"
       aria-controls="search-results"
       aria-expanded=${String(hasResults)}
-      aria-activedescendant=${hasResults ? `search-result-${selected}` : null}
+      aria-activedescendant=${results?.[selected] ? `search-result-${selected}` : null}
       onInput=${search}
       onKeyDown=${onKeyDown}
       onBlur=${onBlur}

@@ -26,13 +26,16 @@ from ledger.values import (
 )
 from node.http.routes.asset_list import keys_without_titles
 from node.http.routing import PageRequest, ResponseModel, get
+from node.http.search_query import SearchQuery, parse_query
 from node.node import Node
 from storage.schema import TRANSACTION_PREFIX
 
 RESULTS_MAX: Final = 8
-"""Each scan reads one further match, which shows whether the results are incomplete."""
+"""Each scan by name reads one further match, which shows whether the results are incomplete."""
 SCAN_ASSETS_MAX: Final = 1000
 """Finding MYR in ``bank/MYR`` or in a name needs a scan of the assets. It stops after this many."""
+SCAN_IDS_MAX: Final = 64
+"""The most ids with the same start that are compared with the end of a shortened id."""
 
 _HASH_PREFIX: Final = re.compile("[0-9a-f]{6,64}")
 """The start of a transaction's or settlement's id. Fewer digits would match by chance."""
@@ -60,6 +63,9 @@ class SearchResults(ResponseModel):
     """At most 8 results. The assets that match only by their name come last."""
     has_more: bool
     """Whether there may be further matches. A query for a whole id always finds its object."""
+    is_shortened: bool
+    """Whether the query is only a part of an id or address. Anyone can make another that has the
+    same part, so even a single result need not be the object that was meant."""
     first_height: int
     """The first height that this node retains. Earlier transactions and most earlier blocks are not
     found. It is 0 on an archive."""
@@ -70,32 +76,39 @@ async def search(node: Node, q: str) -> SearchResults:
     """Search for blocks, transactions, accounts, organisations, assets, titles and settlements.
 
     Args:
-        q: A block height or hash, or the start of a name, an address or an id.
+        q: A block height or hash, the start of a name, an address or an id, a shortened id such as
+            `94233e0b…0ce09c`, or a link to the page of an object. White space in an id and
+            punctuation around it are ignored.
     """
-    query = q.strip()
-    # Other tools print hashes in capitals or with a prefix.
-    hex_query = query.lower().removeprefix("0x")
+    query = parse_query(q)
     first_titles = await _collect(islice(_keys(node, Asset.prefix), SCAN_ASSETS_MAX))
     # The assets are scanned apart, because the titles of one large register would hide them all.
     first_assets = await _collect(islice(keys_without_titles(node, PageRequest()), SCAN_ASSETS_MAX))
+    same_start = [
+        *_accounts_by_address(node, query.id_start),
+        *_final_transactions(node, query.hash_start),
+        *_mempool_transactions(node, query.hash_start),
+        *_settlements(node, query.hash_start),
+    ]
+    by_id = [match for match in same_start if match.name.endswith(query.id_end or "")]
     matches = chain(
-        _pending_transactions(node, hex_query),
-        _blocks(node, query, _parse_hash(hex_query)),
-        await _organisations(node, query),
-        _named_accounts(node, query),
-        await _assets_by_id(node, query, first_assets + first_titles),
-        _accounts_by_address(node, query.lower()),
-        _final_transactions(node, hex_query),
-        _settlements(node, hex_query),
-        await _assets_by_name(node, query, first_assets),
+        _blocks(node, query),
+        await _organisations(node, query.text),
+        _named_accounts(node, query.text),
+        _assets_by_whole_id(node, query.spellings),
+        await _assets_by_id(node, query.text, first_assets + first_titles),
+        by_id,
+        await _assets_by_name(node, query.text, first_assets),
     )
     unique = {(match.name, match.page): match for match in matches}
-    # A title's reference can imitate an id, so the object that has the whole id comes first.
-    results = sorted(unique.values(), key=lambda match: match.name != hex_query)
-    has_more = len(results) > RESULTS_MAX or len(first_titles) == SCAN_ASSETS_MAX
+    # A name or a title's reference can imitate an id, so the object that has the id comes first.
+    whole = [match for match in by_id if match.name == query.hash_start]
+    results = sorted(unique.values(), key=lambda match: match not in whole)
+    is_scan_cut = len(first_titles) == SCAN_ASSETS_MAX or len(same_start) >= SCAN_IDS_MAX
     return SearchResults(
         items=results[:RESULTS_MAX],
-        has_more=has_more,
+        has_more=len(results) > RESULTS_MAX or is_scan_cut,
+        is_shortened=query.id_end is not None or len(whole) < len(by_id),
         first_height=node.chain.first_height,
     )
 
@@ -125,41 +138,55 @@ def _parse_hash(query: str) -> Digest | None:
     return Digest(bytes.fromhex(query)) if re.fullmatch("[0-9a-f]{64}", query) else None
 
 
+def _hash_range(start: str) -> tuple[bytes, bytes]:
+    """Return the lowest and the highest hash that start with some hex digits."""
+    digits = 2 * DIGEST_BYTES
+    return bytes.fromhex(start.ljust(digits, "0")), bytes.fromhex(start.ljust(digits, "f"))
+
+
 def _transaction_result(id_text: str) -> SearchResult:
     return SearchResult(kind="Transaction", name=id_text, page=f"/tx/{id_text}")
 
 
-def _pending_transactions(node: Node, query: str) -> Iterator[SearchResult]:
-    transaction_id = _parse_hash(query)
-    if transaction_id is not None and node.mempool.get_by_id(transaction_id) is not None:
-        yield _transaction_result(query)
+def _mempool_transactions(node: Node, query: str) -> Iterator[SearchResult]:
+    """Yield the transactions that are pending, or that this node saw expire or rejected later."""
+    if not _HASH_PREFIX.fullmatch(query):
+        return
+    lowest, highest = _hash_range(query)
+    ids = (id_ for id_ in node.mempool.known_ids() if lowest <= id_ <= highest)
+    for transaction_id in islice(ids, SCAN_IDS_MAX):
+        yield _transaction_result(transaction_id.hex())
 
 
 def _final_transactions(node: Node, query: str) -> Iterator[SearchResult]:
     if not _HASH_PREFIX.fullmatch(query):
         return
-    lowest = TRANSACTION_PREFIX + bytes.fromhex(query.ljust(2 * DIGEST_BYTES, "0"))
-    highest = TRANSACTION_PREFIX + bytes.fromhex(query.ljust(2 * DIGEST_BYTES, "f"))
+    lowest, highest = (TRANSACTION_PREFIX + bound for bound in _hash_range(query))
     # The end of the range is exclusive, so it is extended by one byte.
-    for key, _ in node.home.store.iterate(lowest, highest + b"\0", limit=RESULTS_MAX + 1):
+    for key, _ in node.home.store.iterate(lowest, highest + b"\0", limit=SCAN_IDS_MAX):
         yield _transaction_result(key.removeprefix(TRANSACTION_PREFIX).hex())
 
 
 def _settlements(node: Node, query: str) -> Iterator[SearchResult]:
     if not _HASH_PREFIX.fullmatch(query):
         return
-    lowest = bytes.fromhex(query.ljust(2 * DIGEST_BYTES, "0"))
+    lowest, _ = _hash_range(query)
     # keys() starts strictly after its cursor. Without its last byte, `lowest` sorts before itself.
-    for key in islice(node.state.keys(Settlement.prefix, lowest[:-1]), RESULTS_MAX + 1):
+    for key in islice(node.state.keys(Settlement.prefix, lowest[:-1]), SCAN_IDS_MAX):
         id_text = key.removeprefix(Settlement.prefix).hex()
-        record = node.state.record(key) if id_text.startswith(query) else None
+        if not id_text.startswith(query):
+            return
+        record = node.state.record(key)
         if isinstance(record, Settlement):
             kind = "Court order" if record.is_order else "Settlement"
             yield SearchResult(kind=kind, name=id_text, page=f"/settlement/{id_text}")
 
 
-def _blocks(node: Node, query: str, block_hash: Digest | None) -> Iterator[SearchResult]:
-    digits = query.replace(",", "")
+def _blocks(node: Node, query: SearchQuery) -> Iterator[SearchResult]:
+    if query.id_end is not None:
+        return
+    block_hash = _parse_hash(query.hash_start)
+    digits = query.id_start.replace(",", "")
     height: int | None = None
     if block_hash is not None:
         height = node.chain.height_of(block_hash)
@@ -195,15 +222,22 @@ def _asset_result(asset_id: str) -> SearchResult:
     return SearchResult(kind=kind, name=asset_id, page=f"/asset/{quote(asset_id, safe='/:')}")
 
 
+def _stored_spelling(asset_id: str) -> str:
+    """Return an id as the ledger stores it. In REGISTER:REFERENCE, the reference is in capitals."""
+    register, separator, reference = asset_id.partition(TITLE_SEPARATOR)
+    return register + separator + reference.upper()
+
+
+def _assets_by_whole_id(node: Node, spellings: Iterable[str]) -> Iterator[SearchResult]:
+    for asset_id in map(_stored_spelling, spellings):
+        if node.state.asset(asset_id):
+            yield _asset_result(asset_id)
+
+
 async def _assets_by_id(node: Node, query: str, scanned: list[bytes]) -> list[SearchResult]:
-    # A title's id has the form REGISTER:REFERENCE. The reference is stored in upper case with
-    # single spaces, so normalize the query in the same way.
-    register, separator, reference = " ".join(query.split()).partition(TITLE_SEPARATOR)
-    query = register + separator + reference.upper()
-    exact_match = [Asset.key(query)] if node.state.asset(query) else []
-    prefix_matches = islice(_keys(node, Asset.key(query)), RESULTS_MAX + 1)
+    prefix_matches = islice(_keys(node, Asset.key(_stored_spelling(query))), RESULTS_MAX + 1)
     results = []
-    for key in chain(exact_match, prefix_matches, scanned):
+    for key in chain(prefix_matches, scanned):
         asset_id = key.removeprefix(Asset.prefix).decode()
         if _starts_a_word(query, asset_id):
             results.append(_asset_result(asset_id))
@@ -235,7 +269,8 @@ def _accounts_by_address(node: Node, query: str) -> Iterator[SearchResult]:
     # keys() starts strictly after its cursor. Without its last byte, the address sorts just
     # before `lowest`, so the scan includes `lowest` itself.
     after = lowest.to_bytes(ADDRESS_BYTES)[:-1]
-    for key in islice(node.state.keys(Account.prefix, after), RESULTS_MAX + 1):
+    for key in islice(node.state.keys(Account.prefix, after), SCAN_IDS_MAX):
         address = format_address(Address(key.removeprefix(Account.prefix)))
-        if address.startswith(query):
-            yield SearchResult(kind="Account", name=address, page=f"/account/{address}")
+        if not address.startswith(query):
+            return
+        yield SearchResult(kind="Account", name=address, page=f"/account/{address}")

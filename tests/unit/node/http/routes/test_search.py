@@ -9,7 +9,8 @@ from msgspec.structs import replace
 from ledger.block import block_hash
 from ledger.instruments.settlements import settlement_id
 from ledger.records import Asset, AssetClass, Organisation
-from ledger.values import format_address
+from ledger.transaction import decode_transaction
+from ledger.values import TimeMs, format_address
 from node.http.routes.search import RESULTS_MAX, search
 from tests.support.chain import Chain
 from tests.support.genesis import MYR, address, make_economy, make_network
@@ -93,3 +94,66 @@ async def test_other_tasks_run_after_each_scanned_organisation_and_asset() -> No
         await asyncio.sleep(0)
     assert task.result().items == []
     assert turns > len(scanned)
+
+
+async def test_pasted_ids_labels_and_links_find_their_objects() -> None:
+    chain = Chain(make_economy())
+    chain.expect_ok("land", create("land/PLOTS", AssetClass.LAND, issuer="land"))
+    for reference in ("H.S.(D", "H.S.(D)"):
+        chain.expect_ok("land", title(reference, "land/PLOTS", alice=1))
+    receipt = chain.send("land", title("LOT 7", "land/PLOTS", alice=1))
+    node = make_observer(chain)
+    id_ = receipt.transaction_id.hex()
+    alice = format_address(address("alice"))
+    queries_by_page = {
+        f"/tx/{id_}": [
+            f'"{id_}".',
+            f"{id_[:40]}\n> {id_[40:]}",
+            f"{id_[:9]}\u200b\u00a0{id_[9:]},",
+            f"Transaction {id_}",
+            f"<https://other.example/tx/ledger/tx/{id_}?from=mail>",
+        ],
+        f"/account/{alice}": [f"({alice[:20]} {alice[20:]})", f"http://node/account/{alice}"],
+        "/block/1": ["Block 1", "#1", "block #1.", "http://127.0.0.1:26101/block/1"],
+        "/organisations#bank": ["http://node/organisations#bank"],
+        f"/asset/{MYR}": [f"“{MYR}”", MYR.replace("/", "/ "), f"http://node/asset/{MYR}."],
+        "/asset/land/PLOTS:H.S.%28D%29": ["land/PLOTS:h.s.(d)", "/asset/land/PLOTS:H.S.(D)"],
+        "/asset/land/PLOTS:LOT%207": ["http://node/asset/land/PLOTS:LOT%207"],
+    }
+    for page, queries in queries_by_page.items():
+        for query in queries:
+            results = await search(node, query)
+            assert [item.page for item in results.items[:1]] == [page], query
+            assert not results.is_shortened
+    for query in ('"', "...", "#", "/asset/aa/B%ff%00"):
+        assert (await search(node, query)).items == []
+
+
+async def test_a_part_of_an_id_is_reported_as_shortened() -> None:
+    chain = Chain(make_network())
+    chain.block(chain.anchor())
+    node = make_observer(chain)
+    id_ = chain.ids[-1].hex()
+    fingerprint = chain.ids[-1][:16].hex(sep=" ", bytes_per_sep=2)
+    for query in (id_[:8], f"{id_[:8]}…", f"{id_[:8]}...{id_[-6:]}", f"Fingerprint: {fingerprint}"):
+        results = await search(node, query)
+        assert [item.name for item in results.items] == [id_]
+        assert results.is_shortened
+    assert (await search(node, f"{id_[:8]}…zzzzzz")).items == []
+    assert (await search(node, "1…")).items == []
+
+
+async def test_pending_and_expired_transactions_are_found() -> None:
+    chain = Chain(make_network())
+    node = make_observer(chain)
+    decoded = decode_transaction(chain.chain_id, chain.anchor())
+    id_ = decoded.id.hex()
+
+    async def assert_found() -> None:
+        for query in (id_, id_[:32]):
+            assert [item.page for item in (await search(node, query)).items] == [f"/tx/{id_}"]
+
+    node.mempool.add(decoded, "bank", TimeMs(0))
+    await assert_found()
+    assert node.mempool.expire(TimeMs(decoded.transaction.until_ms + 1)) == [decoded.id]
+    await assert_found()

@@ -1,0 +1,71 @@
+// Tests that the search field finds what people paste, and that a shortened id opens nothing.
+import assert from "node:assert/strict";
+import { after, test } from "node:test";
+import { Client, newKey } from "../../clients/js/mbi.js";
+import { accounts, closeBrowser, nodeUrl, openPage, pageErrors, waitForText } from "./browser.js";
+
+after(closeBrowser);
+
+const client = new Client(nodeUrl);
+const [alice, bob] = accounts;
+const payment = { type: "transfer", to: bob.address, asset: alice.asset, amount: "1" };
+const { id, height } = await client.send(await newKey(alice.private_key), alice.address, [payment]);
+const page = await openPage(nodeUrl);
+const field = page.getByRole("combobox", { name: "Search" });
+
+async function enter(text) {
+  await page.goto(`${nodeUrl}/blocks`);
+  await field.fill(text);
+  await field.press("Enter");
+}
+
+test("a whole id opens its page, however it was pasted", async () => {
+  const pages = {
+    [`“${id.slice(0, 30)} ${id.slice(30)}”.`]: `/tx/${id}`,
+    [`<${alice.address.toUpperCase()}>`]: `/account/${alice.address}`,
+    [`Block ${height}`]: `/block/${height}`,
+    [`#${height}`]: `/block/${height}`,
+    [`${nodeUrl}/tx/${id}`]: `/tx/${id}`,
+    [`${nodeUrl}/orders`]: "/orders",
+  };
+  for (const [text, path] of Object.entries(pages)) {
+    await enter(text);
+    await page.waitForURL(nodeUrl + path);
+  }
+});
+
+test("a part of an id lists its matches, and opens only the one that the user chooses", async () => {
+  const pages = {
+    [`${id.slice(0, 8)}…${id.slice(-6)}`]: `/tx/${id}`,
+    [id.slice(0, 8)]: `/tx/${id}`,
+    [id.slice(0, 32).match(/..../g).join(" ")]: `/tx/${id}`,
+    [`${alice.address.slice(0, 9)}…${alice.address.slice(-4)}`]: `/account/${alice.address}`,
+  };
+  for (const [text, path] of Object.entries(pages)) {
+    await enter(text);
+    await page.getByText("can be imitated").waitFor();
+    await field.press("Enter");
+    assert.equal(await field.inputValue(), text, "opening a result would empty the field");
+    await field.press("ArrowDown");
+    await field.press("Enter");
+    await page.waitForURL(nodeUrl + path);
+  }
+});
+
+test("an id or an address in capitals works in the URL of a page", async () => {
+  const { hash } = await client.request(`/v1/blocks/${height}`);
+  const pages = [["tx", id, /Download proof/], ["account", alice.address, /Counterparty/], ["block", hash, /Proposed by/]];
+  for (const [name, value, text] of pages) {
+    await page.goto(`${nodeUrl}/${name}/${value.toUpperCase()}`);
+    await waitForText(page, text);
+  }
+  assert.deepEqual(pageErrors, []);
+});
+
+test("a node that is behind does not say that the chain has no result", async () => {
+  const json = { ...(await client.request("/v1/status")), ready: false, name: "laggard" };
+  await page.route("**/v1/status", (route) => route.fulfill({ json }));
+  await page.getByText("Served by node laggard").waitFor();
+  await field.fill("ab".repeat(32));
+  assert.match(await page.getByText("No results").innerText(), /on this node.*may lack the latest blocks/);
+});
