@@ -73,11 +73,14 @@ export function StatusLabel({ tone = "", children }) {
 const DAY_MS = 86_400_000;
 const EXPIRY_NOTICE_MS = 60 * DAY_MS;
 
-/** An expiry date, with the remaining time if the date is near. */
-export function Expiry({ ms }) {
+/** The `past` of `Expiry` for a settlement or a hold, whose deadline releases nothing. */
+export const STILL_LOCKED = "passed; the assets stay locked until someone cancels it";
+
+/** An expiry date, with the remaining time if the date is near, or with `past` once it has passed. */
+export function Expiry({ ms, past = "expired" }) {
   if (isNever(ms)) return "no expiry";
   const remainingMs = ms - nowMs();
-  if (remainingMs <= 0) return `${formatDate(ms)} (expired)`;
+  if (remainingMs <= 0) return `${formatDate(ms)} (${past})`;
   if (remainingMs > EXPIRY_NOTICE_MS) return formatDate(ms);
   const remaining = formatDuration(remainingMs);
   return html`${formatDate(ms)} <span class="expires-soon">in ${remaining}</span>`;
@@ -294,7 +297,7 @@ export function HistoryStart({ page }) {
 }
 
 /** A link to a proof file, with the command that verifies it. `claim` says what the file proves. */
-export function ProofSection({ href, name, claim }) {
+export function ProofSection({ href, name, claim, children }) {
   // The name appears in a shell command, so it must not contain spaces, slashes or parentheses.
   const fileName = `${name.replace(/[^\w.-]+/g, "-")}.proof`;
   const genesis = html`<a href="v1/genesis" download="genesis.json">genesis file</a>`;
@@ -305,6 +308,7 @@ export function ProofSection({ href, name, claim }) {
     </p>
     <p><a class="button primary" href=${href} download=${fileName}>Download proof</a></p>
     <${Command} text="mbi audit check ${fileName} --genesis genesis.json" />
+    ${children}
   <//>`;
 }
 

@@ -8,7 +8,8 @@ const UNREADABLE_FILE = "Nothing was checked, because the file could not be read
 
 /**
  * Check each file that is dropped on the page or passed to `start`.
- * @param {Function} checkHash Receives the file's SHA-256 hash in hex, and returns the result.
+ * @param {Function} checkHash Receives the file's SHA-256 hash in hex and the file, and returns the
+ *   result.
  * @returns {{attempt: ?object, start: Function}} `start` takes an array of files. `attempt` is the
  *   latest attempt, or null before the first. It has the `file`, unless there was not exactly one.
  *   Once it has ended, it has a `result`, the `error` that `checkHash` threw, or a `refusal`: the
@@ -51,7 +52,7 @@ async function checkFile(file, checkHash) {
   const hash = await hashFile(file).catch(() => null);
   if (hash === null) return { refusal: UNREADABLE_FILE };
   try {
-    return { result: await checkHash(hash) };
+    return { result: await checkHash(hash, file) };
   } catch (error) {
     return { error };
   }

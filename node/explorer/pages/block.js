@@ -1,12 +1,13 @@
 // The page of one block: its signatures, which the browser can verify, and its transactions.
-import { html, useState } from "../vendor/preact-htm.js";
+import { html } from "../vendor/preact-htm.js";
 import { ApiError, request, usePagedList, useResource } from "../api.js";
 import { verifyBlock } from "../client/verify.js";
 import { BlockLink, Facts, Id, ListEnd, LoadingOrError, Section } from "../components.js";
-import { asSentence, capitalize, formatCount, formatDate, formatNumber, formatTime } from "../format.js";
+import { capitalize, formatCount, formatDate, formatNumber, formatTime } from "../format.js";
 import { TransactionList } from "../lists.js";
 import { useLive } from "../live.js";
 import { CHAMBERS, Seat, chamberMembers } from "../validators.js";
+import { Verification } from "../verification.js";
 
 export default function BlockPage({ id }) {
   const latestHeight = useLive().blocks[0]?.height;
@@ -83,7 +84,12 @@ function Signatures({ block }) {
     />`;
   return html`<${Section} title=${title} note=${note}>
     <div class="halves">${CHAMBERS.map(renderChamber)}</div>
-    <${Verification} key=${block.hash} block=${block} />
+    <${Verification}
+      key=${block.hash}
+      check=${() => checkCertificate(block)}
+      describe=${(verdict) => verdict}
+      hint="Checks every signature and the quorum on your own device."
+    />
   <//>`;
 }
 
@@ -115,41 +121,20 @@ function ChamberSigners({ chamber, validators, proposer }) {
 }
 
 /**
- * A button that verifies the certificate in the browser. The check still trusts the node for the
- * list of validators. To verify that list against the genesis, the user needs a proof file.
+ * Verify the certificate, and return the verdict. The check still trusts the node for the list of
+ * validators. To verify that list against the genesis, the user needs a proof file.
  */
-function Verification({ block }) {
-  const [isRunning, setRunning] = useState(false);
-  const [result, setResult] = useState(null);
-
-  async function verify() {
-    setRunning(true);
-    setResult(null);
-    try {
-      const status = await request("/v1/status");
-      const fetchBlock = (height) => request(`/v1/blocks/${height}`);
-      const { government, commercial } = await verifyBlock(block, status.chain_id, fetchBlock);
-      const signatures = `${government} government and ${commercial} commercial signatures`;
-      setResult({ tone: "good", text: `Verified: ${signatures} are valid and form a quorum.` });
-    } catch (error) {
-      // A failed request says nothing about the block.
-      const noVerdict = { tone: "", text: `Nothing was checked. ${asSentence(error.message)}` };
-      setResult(error instanceof ApiError ? noVerdict : { tone: "bad", text: error.message });
-    }
-    setRunning(false);
+async function checkCertificate(block) {
+  const status = await request("/v1/status");
+  const fetchBlock = (height) => request(`/v1/blocks/${height}`);
+  try {
+    const { government, commercial } = await verifyBlock(block, status.chain_id, fetchBlock);
+    const signatures = `${government} government and ${commercial} commercial signatures`;
+    return { tone: "good", text: `Verified: ${signatures} are valid and form a quorum.` };
+  } catch (error) {
+    if (error instanceof ApiError) throw error; // A failed request says nothing about the block.
+    return { tone: "bad", text: error.message };
   }
-
-  const button = html`
-    <button class="button primary" type="button" disabled=${isRunning} onClick=${verify}>
-      Verify in this browser
-    </button>`;
-  const hint = isRunning
-    ? "Checking the signatures…"
-    : "Checks every signature and the quorum on your own device.";
-  return html`<div class="verify">
-    ${result?.tone !== "good" && button}
-    <p class=${result ? `state ${result.tone}` : "muted"} role="status">${result?.text ?? hint}</p>
-  </div>`;
 }
 
 function BlockTransactions({ block }) {

@@ -13,7 +13,6 @@ import {
   LoadingOrError,
   Name,
   Organisations,
-  ProofSection,
   Quote,
   Section,
   StatusLabel,
@@ -32,6 +31,7 @@ import {
 } from "../format.js";
 import { useLive, useRefreshKey } from "../live.js";
 import { Sentence, actorOf, isProven } from "../sentences.js";
+import { TransactionProof } from "../transaction-proof.js";
 import { SignerSeats } from "../validators.js";
 
 /** The label and the CSS class (`tone`) for each transaction status. */
@@ -72,9 +72,6 @@ export default function TransactionPage({ id }) {
   // A duplicate is in a final block, but nothing on its page may suggest a new, final payment.
   const isDuplicate = transaction.status === "duplicate";
   const hasTimeline = (isInBlock && !isDuplicate) || transaction.status === "pending";
-  const claim = isDuplicate
-    ? "that this transaction is a duplicate"
-    : "that this transaction is final, and what its outcome was";
   const timeline = html`<${Timeline}
     transaction=${transaction}
     block=${block}
@@ -84,24 +81,20 @@ export default function TransactionPage({ id }) {
     <${Authority} transaction=${transaction} />
     <${BalanceChanges} transaction=${transaction} />
     <${Operations} transaction=${transaction} />`;
-  const proof = html`<${ProofSection}
-    href="v1/transactions/${id}/proof"
-    name=${id.slice(0, 8)}
-    claim=${claim}
-  />`;
 
   return html`
     <h1>${heading}</h1>
     <${StatusLabel} tone=${tone}>${label}<//>
     <p class="lead">${explainStatus(transaction, problem, network)}</p>
     ${isSenderUnproven && html`<p class="lead">${UNPROVEN_SENDER}</p>`}
+    ${transaction.memo && html`<${Memo} text=${transaction.memo} isProven=${!isSenderUnproven} />`}
     ${hasTimeline && timeline}
     <div class="columns">
       <div>
         ${transaction.sender && contents}
       </div>
       <aside>
-        ${isInBlock && proof}
+        ${isInBlock && html`<${TransactionProof} id=${id} transaction=${transaction} />`}
         <${Details} transaction=${transaction} block=${block} />
       </aside>
     </div>`;
@@ -119,6 +112,11 @@ function useTransaction(id) {
   const result = useResource(path, isUndecided.current ? updatedMs : blockKey);
   isUndecided.current = ["unknown", "pending"].includes(result.data?.status);
   return result;
+}
+
+function Memo({ text, isProven: isFromSender }) {
+  const label = isFromSender ? "The sender's memo" : "Memo, not proven to be from this account";
+  return html`<p class="lead">${label}: <${Quote} text=${text} /></p>`;
 }
 
 function UnknownTransaction({ transaction }) {
@@ -148,9 +146,7 @@ function explainStatus(transaction, problem, network) {
     case "finalized":
       if (transaction.operations.length === 0)
         return "No assets moved, and no request of this sender with this key can ever take effect.";
-      return transaction.memo
-        ? html`The sender's memo: <${Quote} text=${transaction.memo} />`
-        : "This transaction cannot be changed or reversed.";
+      return "This transaction cannot be changed or reversed.";
     case "pending":
       return (
         `${asSentence(network.reason)} This transaction is waiting for a block. ` +

@@ -1,6 +1,7 @@
 // The page on which anyone can check a document, such as a degree. It shows which organisations
 // have attested the file (declared it genuine), and whether their attestations are still valid.
-import { html, useLayoutEffect } from "../vendor/preact-htm.js";
+// A proof file is checked instead, and the page says what it proves.
+import { html, useLayoutEffect, useRef } from "../vendor/preact-htm.js";
 import { NODE_URL, useResource } from "../api.js";
 import { verifyDocument } from "../client/attestations.js";
 import { Client, hashFile } from "../client/mbi.js";
@@ -9,33 +10,36 @@ import { BlockLink, Command, Expiry, Facts, Id, Name, Quote, Section } from "../
 import { FileButton, useFileCheck } from "../file-check.js";
 import { asSentence, formatCount, formatDate, formatTime } from "../format.js";
 import { useLive } from "../live.js";
+import { ProofVerdict } from "../proof-verdicts.js";
+import { checkProof, isProofFile, loadTrusted } from "../proofs.js";
 
 const client = new Client(NODE_URL);
 const SAMPLE_PATH = "explorer/sample-certificate.txt";
 
-/** Verify the proofs of the attestations of the file with this hash. */
-async function checkHash(hash) {
-  const { chain_id: chainId, dev } = await client.request("/v1/status");
-  // Verification starts from the network's initial validators. They are read from the first epoch,
-  // because the genesis file can be too large to download.
-  const [{ validators }] = (await client.request("/v1/epochs?limit=1&order=asc")).items;
-  const result = await verifyDocument(client, hash, { chainId, validators, dev });
-  return { hash, chainId, ...result };
+/** Verify a proof file (`proof`), or else the proofs of the file's `attestations`. */
+async function checkFile(hash, file) {
+  const trusted = await loadTrusted();
+  const result = (await isProofFile(file, trusted))
+    ? { proof: await checkProof(file, trusted) }
+    : await verifyDocument(client, hash, trusted);
+  return { hash, chainId: trusted.chainId, ...result };
 }
 
 export default function VerifyPage() {
-  const { attempt, start } = useFileCheck(checkHash);
+  const { attempt, start } = useFileCheck(checkFile);
   const { unconfirmedPolls } = useLive();
   // A verdict must not outlive its chain, so it is renewed if the chain may have changed unseen.
   // A normal effect would wait for the next frame, and overtake a file that is dropped before then.
   useLayoutEffect(() => {
     if (attempt?.result) start([attempt.file]);
   }, [unconfirmedPolls]);
+  const resultArea = useRevealedResult(attempt);
 
   return html`<div>
-    <h1>Verify a document</h1>
+    <h1>Verify a document or a proof</h1>
     <p class="lead">
-      Find out who has attested a degree or a certificate, and whether it is still valid.
+      Find out who has attested a degree or a certificate, and whether it is still valid, or
+      check a proof file.
     </p>
     <div class="columns">
       <div>
@@ -44,21 +48,39 @@ export default function VerifyPage() {
           <${FileButton} label="Choose a file" onChoose=${start} isPrimary />
         </div>
         <${SampleOffer} />
-        <div id="result" role="status">${attempt && html`<${Outcome} ...${attempt} />`}</div>
+        <div id="result" role="status" ref=${resultArea}>
+          ${attempt && html`<${Outcome} ...${attempt} />`}
+        </div>
       </div>
       <aside>
-        ${attempt?.result && html`<${ProofDetails} ...${attempt.result} />`}
-        <${TrustNote} />
+        ${attempt?.result && html`<${CheckDetails} ...${attempt.result} />`}
+        <${TrustNote} fileName=${attempt?.result?.proof ? "FILE" : "attestation.proof"} />
       </aside>
     </div>
   </div>`;
+}
+
+/**
+ * Return a ref for the element that shows the outcome of an attempt. On a phone, the verdict would
+ * be below the screen, so it is scrolled into view. The renewal of a verdict does not scroll again.
+ */
+function useRevealedResult(attempt) {
+  const element = useRef();
+  const revealed = useRef(null);
+  useLayoutEffect(() => {
+    const hasEnded = attempt?.result || attempt?.error || attempt?.refusal;
+    if (!hasEnded || attempt.file === revealed.current) return;
+    revealed.current = attempt.file ?? null;
+    element.current.scrollIntoView({ block: "nearest" });
+  }, [attempt]);
+  return element;
 }
 
 /** Return whether any organisation has attested the file at a path of this node. */
 async function isAttested(path) {
   // This uses proofs, because a members-only proxy lets strangers read nothing else.
   const file = await (await fetch(path)).blob();
-  const { attestations } = await checkHash(await hashFile(file));
+  const { attestations } = await checkFile(await hashFile(file), file);
   return attestations.length > 0;
 }
 
@@ -79,6 +101,8 @@ function Outcome({ file, result, error, refusal }) {
     content = html`
       <h3 class="verdict">No verdict</h3>
       <p>${refusal ?? `${asSentence(error.message)} Try again, or use another node.`}</p>`;
+  } else if (result?.proof) {
+    content = html`<${ProofVerdict} proof=${result.proof} />`;
   } else if (result?.attestations.length === 0) {
     content = html`
       <h3 class="verdict bad">Unknown document</h3>
@@ -142,23 +166,23 @@ function Attestation(attestation) {
   </li>`;
 }
 
-function ProofDetails({ hash, chainId, height, timeMs }) {
+function CheckDetails({ hash, chainId, proof, height, timeMs }) {
   const rows = [
-    ["Proof time", `${formatDate(timeMs)}, ${formatTime(timeMs)}`],
-    ["State after", html`<${BlockLink} height=${height} />`],
+    !proof && ["Proof time", `${formatDate(timeMs)}, ${formatTime(timeMs)}`],
+    !proof && ["State after", html`<${BlockLink} height=${height} />`],
     ["Chain id", html`<${Id} value=${chainId} label="chain id" showAll />`],
     ["File hash", html`<${Id} value=${hash} label="file hash" showAll />`],
   ];
-  return html`<${Section} title="Verified in this browser"><${Facts} rows=${rows} /><//>`;
+  return html`<${Section} title="Details of the check"><${Facts} rows=${rows} /><//>`;
 }
 
-function TrustNote() {
+function TrustNote({ fileName }) {
   return html`<${Section} title="Checking offline">
     <p>
       This page trusts the node that serves it, because that node supplies the page's code and the
       list of validators. To avoid that, download a proof and check it against a genesis file from a
       source that you trust.
     </p>
-    <${Command} text="mbi audit check attestation.proof --genesis genesis.json" />
+    <${Command} text="mbi audit check ${fileName} --genesis genesis.json" />
   <//>`;
 }

@@ -1,0 +1,35 @@
+// The button "Verify in this browser" on the page of a block or a transaction, with its verdict.
+import { html, useState } from "./vendor/preact-htm.js";
+import { asSentence } from "./format.js";
+
+/**
+ * `check` returns a promise of a result. It throws only if nothing could be checked, as after a
+ * failed request. `describe` turns the result into a `text` and its CSS class (`tone`). It is called
+ * at each redraw, so that the verdict always fits the page. `hint` says what the button does.
+ */
+export function Verification({ check, describe, hint }) {
+  const [attempt, setAttempt] = useState({});
+
+  async function verify() {
+    setAttempt({ isRunning: true });
+    try {
+      setAttempt({ result: await check() });
+    } catch (error) {
+      setAttempt({ error });
+    }
+  }
+
+  const { isRunning = false, result, error } = attempt;
+  let verdict = result && describe(result);
+  if (error) verdict = { tone: "", text: `Nothing was checked. ${asSentence(error.message)}` };
+  const button = html`
+    <button class="button primary" type="button" disabled=${isRunning} onClick=${verify}>
+      Verify in this browser
+    </button>`;
+  return html`<div class="verify">
+    ${verdict?.tone !== "good" && button}
+    <p class=${verdict ? `state ${verdict.tone}` : "muted"} role="status">
+      ${verdict?.text ?? (isRunning ? "Checking the signatures…" : hint)}
+    </p>
+  </div>`;
+}
