@@ -7,7 +7,7 @@
 // from the ids in an event, never from an address, which can later belong to another organisation.
 import { html, useErrorBoundary } from "./vendor/preact-htm.js";
 import { Account, Amount, AssetLink, Organisations, Quote } from "./components.js";
-import { formatClass, formatCount, isTitle } from "./format.js";
+import { formatClass, formatCount, formatDate, isNever, isTitle } from "./format.js";
 
 /** A history has at most this many sentences per transaction, unless it is that of a title. */
 const HISTORY_SENTENCES_MAX = 5;
@@ -44,6 +44,11 @@ function amount({ amount: minorUnits, asset }) {
     if (transaction.title_shares[asset] === minorUnits) return title;
     return html`<span class="amount">${formatCount(minorUnits, "share")}</span> of ${title}`;
   };
+}
+
+/** The parts that say when an effect ends. There are none if it never does, or has no duration. */
+function until(ms, words = "until") {
+  return ms && !isNever(ms) ? [`${words} ${formatDate(ms)}`] : [];
 }
 
 /** Join the phrases that `describe` returns for the transfers of a settlement: "a, b and c". */
@@ -143,17 +148,12 @@ const EVENT_SENTENCES = {
   ],
   delivered: describeEnd,
   settlement_ended: describeEnd,
-  hold_ordered: (event, transaction) => {
-    const [lock] = eventsLike({ ...event, type: "locked" }, transaction);
-    const held = lock ? amount(lock) : "assets";
-    const agencies = organisations(...event.agencies);
-    const hold = settlementLink(event.settlement, "a hold");
-    return [agencies, "ordered", hold, "on", held, "of", account(event.owner)];
-  },
+  hold_ordered: describeHold,
   freeze_ordered: (event) => [
     organisations(...event.agencies),
     event.until_ms === 0 ? "lifted the freeze of" : "froze the account of",
     account(event.account),
+    ...until(event.until_ms),
   ],
   account_recovered: (event) => [
     organisations(...event.agencies),
@@ -164,7 +164,11 @@ const EVENT_SENTENCES = {
   title_encumbered: describeEncumbrance,
   title_discharged: describeDischarge,
   anchored: (event) => [account(event.account), "recorded the document", quote(event.reference)],
-  document_attested: (event) => [organisations(event.organisation), "attested a document"],
+  document_attested: (event) => [
+    organisations(event.organisation),
+    "attested a document",
+    ...until(event.until_ms, "as valid until"),
+  ],
   document_revoked: (event) => [
     organisations(event.organisation),
     "revoked its attestation of a document",
@@ -191,6 +195,19 @@ function proposalOf(event, { events, operations }) {
   return withType(operations, "propose_settlement")[ids.indexOf(event.settlement)];
 }
 
+/** A hold locks less than its order names if the owner has less. */
+function describeHold(event, transaction) {
+  const index = withType(transaction.events, "hold_ordered").indexOf(event);
+  const order = withType(transaction.operations, "order_hold")[index];
+  const [lock] = eventsLike({ ...event, type: "locked" }, transaction);
+  const agencies = organisations(...event.agencies);
+  const hold = settlementLink(event.settlement, "a hold");
+  const ordered = order ? amount(order) : "assets";
+  const sentence = [agencies, "ordered", hold, "on", ordered, "of", account(event.owner)];
+  if (lock?.amount === order?.amount) return sentence;
+  return [...sentence, ",", "which locked", amount(lock)];
+}
+
 function describeEncumbrance(event, transaction) {
   const index = withType(transaction.events, "title_encumbered").indexOf(event);
   const operation = withType(transaction.operations, "charge_title", "enter_caveat")[index];
@@ -198,7 +215,10 @@ function describeEncumbrance(event, transaction) {
   const holder = account(event.holder); // The holder does not have to sign.
   if (!event.is_charge) {
     const registrar = account(actorOf(operation, transaction));
-    return [registrar, "entered a caveat", ...onTitle, "in favour of", holder];
+    const extent = operation.owner
+      ? ["on the shares of", account(operation.owner), "in", assetLink(event.asset)]
+      : onTitle;
+    return [registrar, "entered a caveat", ...extent, "in favour of", holder, ...until(operation.until_ms)];
   }
   // A list of several owners can include accounts that own nothing and did not sign.
   const owners = [...new Set(operation.owners)];
@@ -253,7 +273,7 @@ function describeLicence(event, transaction) {
   const holder = organisations(organisation);
   const isRevoked = event.until_ms < transaction.time_ms;
   if (isRevoked) return [regulator, "revoked", `the ${licence} of`, holder];
-  return [regulator, "granted", `a ${licence} to`, holder];
+  return [regulator, "granted", `a ${licence} to`, holder, ...until(event.until_ms)];
 }
 
 function describeTransfer(leg, receiver) {

@@ -19,6 +19,7 @@ const ALL_ASSETS = "";
 const ALL_TRANSACTIONS = "transactions";
 const MONTH_PATTERN = /^2\d{3}-(0[1-9]|1[0-2])$/;
 const PARTIAL_NOTE = "No final block has reached the end of this month yet, so more lines may follow.";
+const STATEMENT_NOTE = "It lists only debits and credits, so failed payments are not in it.";
 
 /** A transfer needs no label, and the node describes the lines of settlements and court orders. */
 const KIND_LABELS = { mint: "Issued", burn: "Burned" };
@@ -44,14 +45,16 @@ export function Statement({ address, height, balances, status }) {
   const assetLabel = assetOptions.find(({ value }) => value === filters.asset)?.label ?? filters.asset;
 
   const showsTransactions = filters.asset === ALL_TRANSACTIONS;
-  const query = period && buildQuery(showsTransactions ? ALL_ASSETS : filters.asset, period);
+  const statementAsset = showsTransactions ? ALL_ASSETS : filters.asset;
+  const query = period && buildQuery(statementAsset, period);
   const route = showsTransactions ? "transactions" : "statement";
   const path = period ? `/v1/accounts/${address}/${route}?limit=20&${query}` : null;
   const list = usePagedList(path, height);
 
+  const label = fileLabel(statementAsset, filters.month);
   const downloadLink = html`
-    <a class="button quiet" href="v1/accounts/${address}/statement.csv?${query}" download>
-      Download CSV
+    <a class="button quiet" href="v1/accounts/${address}/statement.csv?${query}&label=${label}" download>
+      ${showsTransactions ? "Download statement (CSV)" : "Download CSV"}
     </a>`;
   const rows = showsTransactions
     ? html`<${TransactionList} transactions=${list.items} lastColumn=${dateColumn} pageSubject=${address} />`
@@ -64,7 +67,7 @@ export function Statement({ address, height, balances, status }) {
   const content = html`
     <p>
       <b class="asset">${assetLabel}</b>. Period: ${period?.label}. Time zone: ${TIME_ZONE}.${" "}
-      <span class="muted">The CSV file has times in UTC.</span>
+      <span class="muted">The CSV file has times in UTC.${showsTransactions && ` ${STATEMENT_NOTE}`}</span>
     </p>
     <${Coverage} period=${period} list=${list} />
     ${rows}
@@ -120,6 +123,11 @@ function buildQuery(asset, period) {
   query.set("from", period.startMs);
   query.set("to", period.endMs);
   return query;
+}
+
+/** Return the end of the CSV file's name, such as "issuer-MYR-2027-01". */
+function fileLabel(asset, month) {
+  return `${asset || "all-assets"}-${month || "all-dates"}`.replace(/[^A-Za-z0-9]+/g, "-");
 }
 
 /** Return the option for the month that contains a time, in the browser's zone. */

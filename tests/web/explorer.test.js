@@ -409,7 +409,7 @@ test("a paused asset says so on its page", async () => {
   const change = "set_asset --from issuer --asset issuer/MYR --issuer issuer";
   sendOperation(`${change} --is-paused yes --terms package.json`);
   const page = await openPage(`${nodeUrl}/asset/issuer/MYR`);
-  await waitForText(page, /Paused: it can only be returned.*updated and paused issuer\/MYR.*Terms/s);
+  await waitForText(page, /Paused: it can only be returned.*Terms.*updated and paused issuer\/MYR/s);
   sendOperation(`${change} --is-paused no`);
   await page.getByText("Paused: it can only").waitFor({ state: "detached" });
   await page.close();

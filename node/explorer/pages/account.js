@@ -11,6 +11,7 @@ import {
   ListEnd,
   LoadingOrError,
   Quote,
+  STILL_LOCKED,
   Section,
 } from "../components.js";
 import { formatCount, formatNumber, isTitle, shortAddress } from "../format.js";
@@ -135,7 +136,8 @@ function renderBalance(balance) {
 function renderLockedAmount(locked) {
   const cause = locked.is_order ? "a court order" : "a settlement";
   const link = html`<a href="settlement/${locked.settlement}">${cause}</a>`;
-  return html`<p>${renderAmount(locked)} by ${link}, expiry <${Expiry} ms=${locked.until_ms} /></p>`;
+  const expiry = html`<${Expiry} ms=${locked.until_ms} past=${STILL_LOCKED} />`;
+  return html`<p>${renderAmount(locked)} by ${link}, expiry ${expiry}</p>`;
 }
 
 function renderTitle({ asset, amount, locked }) {

@@ -9,6 +9,7 @@ import {
   ListEnd,
   LoadingOrError,
   Organisations,
+  STILL_LOCKED,
   Section,
   Table,
 } from "../components.js";
@@ -25,8 +26,8 @@ const OPERATION_TYPES = {
 
 /**
  * Return the orders in a transaction. Each one combines the fields of its operation and its event,
- * and has the event's `type`. The `amount` of a hold is the amount that was locked, which is less
- * than the ordered amount if the owner did not have enough.
+ * and has the event's `type`. A hold also has the amount that it `locked`, which is less than the
+ * ordered `amount` if the owner did not have enough.
  */
 function ordersIn(transaction) {
   const operationTypes = Object.values(OPERATION_TYPES);
@@ -36,7 +37,7 @@ function ordersIn(transaction) {
   // Each order operation emits one order event, so the two lists have matching indexes.
   return orderEvents.map((orderEvent, index) => {
     const lockEvent = lockEvents.find((event) => event.settlement === orderEvent.settlement);
-    return { ...operations[index], ...orderEvent, amount: lockEvent?.amount };
+    return { ...operations[index], ...orderEvent, locked: lockEvent?.amount };
   });
 }
 
@@ -51,9 +52,14 @@ export default function OrdersPage() {
     <p class="lead">
       An enforcement agency can hold assets or freeze an account for up to three days. A longer
       order needs the signature of a second agency. Replacing the keys of an account needs two
-      agencies and the account's sponsor. Every order is public.
+      agencies and the account's sponsor.
     </p>
-    <${Section} title="Orders" note="newest first">
+    <p class="lead">
+      Every order is public, but two kinds are not listed here. The removal of a charge or caveat is
+      in the history of its title, and the cancellation of a frozen account's settlement is in the
+      history of that settlement.
+    </p>
+    <${Section} title="Holds, freezes and replaced keys" note="newest first">
       <${Table} columns=${COLUMNS} rows=${rows} emptyText="No orders were found." />
       <${ListEnd} list=${list} label="Show earlier" isHistory />
     <//>`;
@@ -82,15 +88,16 @@ function orderRow(order, index, transaction) {
  */
 function describeOrder(order, transaction) {
   const { id, decimals, orders, frozen_until_ms: frozenUntilMs, title_shares: shares } = transaction;
-  const expiry = html`<${Expiry} ms=${order.until_ms} />`;
   if (order.type === "hold_ordered") {
-    const { amount, asset, settlement } = order;
+    const { amount, locked, asset, settlement } = order;
+    const inAsset = (value) =>
+      html`<${Amount} amount=${value} asset=${asset} decimals=${decimals} titleShares=${shares} />`;
+    const shortfall = locked !== amount && html`, which locked ${inAsset(locked)}`;
+    const deadline = html`<span class="wrapping"><${Expiry} ms=${order.until_ms} past=${STILL_LOCKED} /></span>`;
     return {
       href: `settlement/${settlement}`,
-      summary: html`<span>
-        Hold of <${Amount} amount=${amount} asset=${asset} decimals=${decimals} titleShares=${shares} />
-      </span>`,
-      expiry: describeOutcome(orders[settlement]) ?? expiry,
+      summary: html`<span>Hold of ${inAsset(amount)}${shortfall}</span>`,
+      expiry: describeOutcome(orders[settlement]) ?? deadline,
     };
   }
   const href = `tx/${id}`;
@@ -98,6 +105,7 @@ function describeOrder(order, transaction) {
   if (order.until_ms === 0) return { href, summary: "Freeze lifted", expiry: "" };
   // A later order has lifted or replaced this freeze if the account now has another expiry time.
   const isLatest = frozenUntilMs[order.account] === order.until_ms;
+  const expiry = html`<${Expiry} ms=${order.until_ms} />`;
   return { href, summary: "Account frozen", expiry: isLatest ? expiry : "ended or replaced" };
 }
 

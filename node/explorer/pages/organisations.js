@@ -1,7 +1,7 @@
 // The governance page: validators, member organisations, licences and past epochs.
 import { html } from "../vendor/preact-htm.js";
 import { requestAll, usePagedList, useResource } from "../api.js";
-import { BlockLink, Expiry, ListEnd, Name, Quote, Section, Table } from "../components.js";
+import { AssetLink, BlockLink, Expiry, ListEnd, Name, Quote, Section, Table } from "../components.js";
 import { REGISTER_CLASSES, formatClass, formatCount, formatDate } from "../format.js";
 import { useLive, useRefreshKey } from "../live.js";
 import { CHAMBERS, PARTICIPATION_LEGEND, ValidatorTable, blocksOfEpoch } from "../validators.js";
@@ -97,14 +97,16 @@ function Licences({ licences, nameOf }) {
     const grantor = html`granted by <${Name} text=${nameOf(regulator)} />`;
     return scope ? html`<${Quote} text=${scope} />, ${grantor}` : grantor;
   }
+  const sandboxNote = ({ asset }) => html`, in a regulatory sandbox for <${AssetLink} id=${asset} /> only`;
   const rows = groupLicences(licences).map((licence) => ({
     cells: [
       nameOf(licence.holder),
       html`<span>
-        ${formatClasses(licence.classes)}${licence.sandbox && ", in a regulatory sandbox"}
+        ${formatClasses(licence.classes)}${licence.sandbox && sandboxNote(licence.sandbox)}
         <span class="memo">${describeOrigin(licence)}</span>
       </span>`,
-      html`<${Expiry} ms=${licence.until_ms} />`,
+      // A revocation only moves the expiry, so the record does not say how a licence ended.
+      html`<${Expiry} ms=${licence.until_ms} past="ended" />`,
     ],
   }));
   return html`<${Section} title="Licences">

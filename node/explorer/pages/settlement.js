@@ -54,7 +54,7 @@ export default function SettlementPage({ id }) {
     hold && !hold.is_joint && ["Named to confirm", html`${confirmer}, which has not signed`],
     order && ["Legal basis", html`<${Basis} text=${order.basis} />`],
     !isExpired && hold && ["Lifting needs", hold.is_joint ? "both agencies" : "one agency"],
-    isOpen && ["Deadline", html`<${Expiry} ms=${settlement.until_ms} />`],
+    isOpen && ["Deadline", html`<${Expiry} ms=${settlement.until_ms} past="passed" />`],
     settlement.lock && ["Hash lock", "delivery requires a secret"],
   ];
   const transfers = html`
@@ -76,6 +76,7 @@ export default function SettlementPage({ id }) {
     <h1>${settlement.is_order ? "Court order" : "Settlement"}</h1>
     <${StatusLabel} tone=${tone}>${status}<//>
     <p class="lead">${lead}</p>
+    ${order && html`<${Shortfall} order=${order} leg=${settlement.legs[0]} decimals=${decimals} />`}
     <div class="columns">
       <div>
         ${settlement.legs && transfers}
@@ -89,6 +90,17 @@ export default function SettlementPage({ id }) {
         <${Section} title="Details"><${Facts} rows=${details} /><//>
       </aside>
     </div>`;
+}
+
+/** Says so if a hold locked less than was ordered. `order` is an open `hold`, or ended `terms`. */
+function Shortfall({ order, leg, decimals }) {
+  const ordered = order.requested ?? order.amount;
+  if (ordered === leg.amount) return null;
+  const inAsset = (amount) => html`<${Amount} amount=${amount} asset=${leg.asset} decimals=${decimals} />`;
+  return html`<p class="lead">
+    The order was for ${inAsset(ordered)}. It locked ${inAsset(leg.amount)}, which was all that the
+    account had available.
+  </p>`;
 }
 
 const givers = (settlement) => settlement.legs.map((leg) => leg.giver);

@@ -57,8 +57,8 @@ class AssetDetail(ResponseModel):
 
     asset: Asset
     parties: dict[str, Party]
-    """Display information, keyed by address, for the issuer and each holder of a charge or caveat.
-    A charge secures a debt, and a caveat records a dispute. Both block the transfer of a title."""
+    """Display information, keyed by address, for the issuer and the accounts that a charge or
+    caveat names. A charge secures a debt, and a caveat records a dispute. Both block a transfer."""
 
 
 # An asset id contains slashes, so the route for a single asset would also match this path. The
@@ -130,4 +130,5 @@ async def asset(node: Node, id: str) -> AssetDetail:
     """
     record = require_asset(node, id)
     addresses = [record.issuer, *(encumbrance.holder for encumbrance in record.encumbrances)]
+    addresses += [encumbrance.owner for encumbrance in record.encumbrances if encumbrance.owner]
     return AssetDetail(asset=record, parties=describe_parties(node, addresses))

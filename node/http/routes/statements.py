@@ -9,8 +9,9 @@ transaction's receipt, so a line can be read without adding up the lines before 
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import AsyncIterator, Iterable
-from typing import Final, Literal, NamedTuple
+from typing import Annotated, Final, Literal, NamedTuple
 
 from aiohttp import web
 
@@ -46,6 +47,7 @@ from node.http.routing import (
     PAGE_MEMORY_BYTES,
     Page,
     PageRequest,
+    Parser,
     ResponseModel,
     decode_position,
     encode_position,
@@ -405,6 +407,16 @@ def _display_name(node: Node, address: Address | None) -> str | None:
 # --- CSV ------------------------------------------------------------------------------------------
 
 
+def _parse_file_label(text: str) -> str:
+    if not re.fullmatch("[A-Za-z0-9-]{1,128}", text):
+        raise ValueError("expected 1 to 128 letters, digits and hyphens")
+    return text
+
+
+FileLabel = Annotated[str, Parser(_parse_file_label)]
+"""A part of a file's name. It can neither end the header's value nor change the file's type."""
+
+
 @get("/v1/accounts/{address}/statement.csv", media_type=CSV_TYPE)
 async def account_statement_csv(
     node: Node,
@@ -416,6 +428,7 @@ async def account_statement_csv(
     from_height: Height | None = None,
     to_height: Height | None = None,
     order: Literal["asc", "desc"] = "asc",
+    label: FileLabel | None = None,
 ) -> web.StreamResponse:
     """Download the whole statement of an account as a CSV file, with amounts such as 12.50.
 
@@ -429,6 +442,8 @@ async def account_statement_csv(
         from_height: The first height to include, instead of `from`.
         to_height: The last height to include, instead of `to`. The default is the latest block.
         order: The default, `asc`, puts the oldest line first.
+        label: Up to 128 letters, digits and hyphens that are added to the file's name, such as the
+            month `2027-01`.
     """
     topic = history_topic(node, address, asset)
     heights = period_heights(
@@ -445,7 +460,8 @@ async def account_statement_csv(
     )
     # The file is built one page at a time, so one page counts against the server's memory limit.
     request[CONNECTION].reserve(PAGE_MEMORY_BYTES)
-    disposition = f'attachment; filename="statement-{format_address(address)}.csv"'
+    suffix = f"-{label}" if label else ""
+    disposition = f'attachment; filename="statement-{format_address(address)}{suffix}.csv"'
     response = web.StreamResponse(headers=COMMON_HEADERS | {"Content-Disposition": disposition})
     response.content_type = CSV_TYPE
     response.charset = "utf-8"
