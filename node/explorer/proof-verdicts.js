@@ -20,10 +20,11 @@ const FLAW_HEADINGS = {
 function FlawedProof({ flaw, reason, foreignChainId }) {
   const foreignId = html`<${Id} value=${foreignChainId} label="chain id" showAll />`;
   // A reason can repeat text from the file, such as the name of a validator.
+  const row = foreignChainId ? ["Its chain id", foreignId] : ["Reason", html`<${Quote} text=${reason} />`];
   return html`
     <h3 class="verdict bad">${FLAW_HEADINGS[flaw]}</h3>
     <p>This file proves nothing about this chain.</p>
-    <${Facts} rows=${[foreignChainId ? ["Its chain id", foreignId] : ["Reason", html`<${Quote} text=${reason} />`]]} />`;
+    <${Facts} rows=${[row]} />`;
 }
 
 function blockRow({ height, time_ms: timeMs }) {
@@ -49,7 +50,7 @@ export function describeTransactionProof(facts) {
   }
   if (operationCount === 0)
     return { tone: "", outcome: "only gave up an idempotency key", caution: "It paid nothing." };
-  const caution = "This check does not show who paid what. The command mbi audit check does.";
+  const caution = "Its amounts and accounts are not checked here; the command mbi audit check shows them.";
   return { tone: "good", outcome: "succeeded", caution };
 }
 

@@ -7,7 +7,7 @@ import { describeTransactionProof } from "./proof-verdicts.js";
 import { checkProof, loadTrusted, provenOutcome } from "./proofs.js";
 import { Verification } from "./verification.js";
 
-const HINT = "Checks the outcome on your own device, with this node's code and list of validators.";
+const HINT = "Checks the outcome on your own device.";
 
 /** `id` is from the page's URL, and `transaction` is what the node says about that id. */
 export function TransactionProof({ id, transaction }) {
@@ -25,6 +25,7 @@ export function TransactionProof({ id, transaction }) {
   }
   return html`<${ProofSection} href=${path} name=${id.slice(0, 8)} claim=${claim}>
     <${Verification} check=${check} describe=${(proof) => describe(proof, id, transaction)} hint=${HINT} />
+    <p class="muted small">The browser's check trusts this node for its code and the list of validators.</p>
   <//>`;
 }
 
