@@ -256,7 +256,7 @@ class NodeView:
             created = self._created_decimals.get(asset)
             validate_agreement(asset, claimed, created, source="the draft that creates it")
             stated = self._stated_decimals.get(asset)
-            validate_claim(asset, claimed, stated, source="--asset-decimals")
+            validate_claim(asset, claimed, stated, source="--asset-decimals ASSET=N")
         decimals = self.decimals(asset)
         if decimals is not None:
             return decimals

@@ -54,8 +54,9 @@ from ledger.values import (
     units_text,
 )
 from mbi.cli.common.base import MINOR_UNITS_ADVICE, Session, expand_tilde, require_asset_id
+from mbi.cli.common.output import quote
 from mbi.cli.common.units import asset_of, is_relative_time, is_structure, parse_time
-from mbi.cli.tx.restrictions import current_policy, current_sandbox
+from mbi.cli.tx.restrictions import current_policy, current_sandbox, current_scope
 from mbi.errors import UsageError
 from mbi.sdk.requests import NO_COMMAS_RULE, THOUSANDS_SEPARATOR, minor_units
 
@@ -188,6 +189,8 @@ def parse_operation(
     operation = operation_type(**values)
     if isinstance(operation, GrantLicence):
         operation = _with_default_sandbox(session, operation, earlier, no_sandbox=no_sandbox)
+        if option_texts["scope"] is None:
+            operation = _with_current_scope(session, operation, earlier)
     validate_text_fields(operation)
     operation.validate()
     return operation
@@ -243,6 +246,17 @@ def _with_default_sandbox(
     return structs.replace(grant, sandbox=sandbox)
 
 
+def _with_current_scope(
+    session: Session, grant: GrantLicence, earlier: Sequence[Operation]
+) -> GrantLicence:
+    scope = current_scope(session, earlier, grant.holder, grant.licence_class)
+    if scope:
+        session.output.note(
+            f'the licence keeps its scope {quote(scope)}; --scope "" clears it'
+        )
+    return structs.replace(grant, scope=scope)
+
+
 class _ValueParser(NamedTuple):
     """Parses the values of one structure."""
 
@@ -282,6 +296,8 @@ class _ValueParser(NamedTuple):
             return self._parse_future_time(text, option)
         if option == "--settlement" and _HEX_32_BYTES.fullmatch(text):
             return _parse_json(text.lower(), annotation, option)  # An id is not the hash of a file.
+        if option == "--lock":
+            _reject_impossible_secret(text)
         expanded = _expand_shorthand(self.session, text, value_type)
         return _parse_json(expanded, annotation, option)
 
@@ -434,6 +450,16 @@ def resolve_hash(text: str) -> str:
             f"write ./{text}, and for the hash, run the command in another folder"
         )
     return file_hash
+
+
+def _reject_impossible_secret(text: str) -> None:
+    """Refuse a file whose hash would lock a settlement that nobody can claim."""
+    path = Path(expand_tilde(text))
+    if path.is_file() and path.stat().st_size != _PREIMAGE_BYTES:
+        raise UsageError(
+            "--lock: the file must hold a secret of exactly 32 bytes, not its hex digits, or "
+            "nobody could claim the settlement"
+        )
 
 
 def _resolve_secret(text: str) -> str:

@@ -1,7 +1,7 @@
 """Finds the restrictions that an operation would replace, so that omitted options keep them.
 
-``set_asset`` replaces an asset's whole policy, and ``grant_licence`` a licence's sandbox limits.
-The current values come from an earlier operation of the same draft, or else from a node.
+``set_asset`` replaces an asset's whole policy, and ``grant_licence`` a licence's scope and sandbox
+limits. The current values come from an earlier operation of the same draft, or else from a node.
 """
 
 from __future__ import annotations
@@ -54,10 +54,8 @@ def current_sandbox(
     """
     if licence_class not in FUNGIBLE_CLASSES:  # Only these classes can have a sandbox.
         return None
-    wanted = (holder, licence_class)
-    for grant in reversed(earlier):
-        if isinstance(grant, GrantLicence) and (grant.holder, grant.licence_class) == wanted:
-            return grant.sandbox
+    if grant := _earlier_grant(earlier, holder, licence_class):
+        return grant.sandbox
     remedy = (
         "state the limits with the --sandbox options, or grant a full licence with --no-sandbox"
     )
@@ -67,10 +65,38 @@ def current_sandbox(
             f"the current licence of {holder} is unknown, because {session.view.offline_reason}; "
             f"choose another node with --node URL, or {remedy}"
         )
+    licence = _stored_licence(session, holder, licence_class)
+    return None if licence is None else licence.sandbox
+
+
+def current_scope(
+    session: Session, earlier: Sequence[Operation], holder: str, licence_class: AssetClass
+) -> str:
+    """Return the scope that a licence has after the ``earlier`` operations, or "" if none is known.
+
+    The ledger does not interpret a scope, so a grant can be built without a node.
+    """
+    licence: GrantLicence | Licence | None = _earlier_grant(earlier, holder, licence_class)
+    if licence is None and session.view.status is not None:
+        licence = _stored_licence(session, holder, licence_class)
+    return "" if licence is None else licence.scope
+
+
+def _earlier_grant(
+    earlier: Sequence[Operation], holder: str, licence_class: AssetClass
+) -> GrantLicence | None:
+    wanted = (holder, licence_class)
+    for grant in reversed(earlier):
+        if isinstance(grant, GrantLicence) and (grant.holder, grant.licence_class) == wanted:
+            return grant
+    return None
+
+
+def _stored_licence(session: Session, holder: str, licence_class: AssetClass) -> Licence | None:
     for item in session.client().items("/v1/licences"):
         licence = from_json(Licence, item)
-        if (licence.holder, licence.licence_class) == wanted:
-            return licence.sandbox
+        if (licence.holder, licence.licence_class) == (holder, licence_class):
+            return licence
     return None
 
 

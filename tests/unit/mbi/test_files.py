@@ -68,6 +68,12 @@ def usual_umask() -> Iterator[None]:
     os.umask(previous)
 
 
+def test_a_lock_needs_a_file_that_can_be_its_secret() -> None:
+    Path("secret").write_text("ab" * 32)
+    terms = "--legs 'alice alice issuer/MYR 1' --lock secret --until 1d"
+    assert "exactly 32 bytes" in mbi_error(f"tx build propose_settlement --sender alice {terms}")
+
+
 @pytest.mark.usefixtures("usual_umask")
 def test_only_its_owner_can_read_a_file_with_the_secret_of_a_hash_lock() -> None:
     def mode(name: str) -> int:

@@ -63,6 +63,13 @@ def granted_sandbox(options: str = "") -> Any:
     return mbi_json(f"{GRANT} {options}")["operations"][0]["sandbox"]
 
 
+def test_renewal_keeps_the_scope(node: FakeNode) -> None:
+    licence = {"holder": "bank", "licence_class": "e_money", "regulator": "gov-1", "until_ms": 1}
+    node.documents["/v1/licences"] = [{**licence, "scope": "Cards only", "sandbox": None}]
+    assert mbi_json(GRANT)["operations"][0]["scope"] == "Cards only"
+    assert mbi_json(f"{GRANT} --scope ''")["operations"][0]["scope"] == ""
+
+
 def test_renewal_keeps_the_limits_even_of_an_ended_licence(node: FakeNode) -> None:
     licence = {"holder": "bank", "licence_class": "e_money", "regulator": "gov-1", "scope": ""}
     licence_fields = {**licence, "until_ms": 1, "sandbox": SANDBOX}
