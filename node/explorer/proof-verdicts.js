@@ -23,7 +23,7 @@ function FlawedProof({ flaw, reason, foreignChainId }) {
   const row = foreignChainId ? ["Its chain id", foreignId] : ["Reason", html`<${Quote} text=${reason} />`];
   return html`
     <h3 class="verdict bad">${FLAW_HEADINGS[flaw]}</h3>
-    <p>This file proves nothing about this chain.</p>
+    <p>This file proves nothing about this chain. Ask for a new proof.</p>
     <${Facts} rows=${[row]} />`;
 }
 
@@ -41,7 +41,7 @@ function blockRow({ height, time_ms: timeMs }) {
 export function describeTransactionProof(facts) {
   const { status, operationCount } = provenOutcome(facts);
   if (status === "failed") {
-    const caution = "It moved no assets, and need not come from the accounts that it names.";
+    const caution = "The proof is valid, and the transaction moved no assets. Who signed it is not checked here.";
     return { tone: "bad", outcome: "failed", caution };
   }
   if (status === "duplicate") {

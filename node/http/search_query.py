@@ -25,6 +25,8 @@ _LINKS: Final = (
     re.compile(r"/(?:organisations|validators)#([a-z0-9-]+)"),
 )
 """Each captures the id in a link to a page. The link may be to another node, under any sub-path."""
+_WHOLE_ID: Final = re.compile(r"\b([0-9a-f]{64}|mbi1\w{38})\b", re.IGNORECASE)
+"""A hash or an address among other words, as in "Ref: ID"."""
 
 
 @dataclass(frozen=True)
@@ -32,7 +34,7 @@ class SearchQuery:
     """A query, in the forms that names and ids are compared with."""
 
     text: str
-    """The query without the punctuation around it. For a link, it is the id in the link."""
+    """The query without the punctuation around it. For a link or a sentence, it is the id in it."""
     spellings: tuple[str, ...]
     """What the query can mean as a whole asset id, most literal first. The reference of a title
     can have spaces, and can end in punctuation."""
@@ -52,6 +54,8 @@ def parse_query(typed: str) -> SearchQuery:
     literal = " ".join(_INVISIBLE.sub("", typed).split())
     trimmed = literal.replace("...", _ELLIPSIS).lstrip(_OPENING_MARKS).rstrip(_CLOSING_MARKS)
     linked_id = _linked_id(trimmed)
+    if linked_id is None and (match := _WHOLE_ID.search(unquote(trimmed))):
+        linked_id = match[1]
     # An empty text would match every name.
     text = linked_id or trimmed or typed
     compact = _LINE_BREAK.sub("", text)
