@@ -251,9 +251,7 @@ def _with_current_scope(
 ) -> GrantLicence:
     scope = current_scope(session, earlier, grant.holder, grant.licence_class)
     if scope:
-        session.output.note(
-            f'the licence keeps its scope {quote(scope)}; --scope "" clears it'
-        )
+        session.output.note(f'the licence keeps its scope {quote(scope)}; --scope "" clears it')
     return structs.replace(grant, scope=scope)
 
 
