@@ -2,7 +2,7 @@
  * @file Posts the same bytes until the outcome of a transaction is certain.
  *
  * A transaction that a node may have accepted can take effect until it expires, so a later
- * rejection proves nothing. That is the case after every attempt that was not rejected for good:
+ * rejection proves nothing. That is the case after every attempt that was not rejected permanently:
  * a response can be lost or replaced by a proxy, and a temporary rejection may answer a repeat that
  * the browser made by itself, as Chromium does when a reused connection closes.
  */
@@ -28,7 +28,7 @@ export function isOutcomeOf(outcome, id) {
 
 // The next two functions describe an attempt as an outcome. Its status is "unanswered" if the node
 // may have accepted the transaction, and "deferred" after a temporary rejection. Only the status
-// "rejected" says that this attempt has failed for good. `proxyAnswer` names a doubtful response.
+// "rejected" says that this attempt has failed permanently. `proxyAnswer` names a doubtful response.
 
 function itemToOutcome(item, id) {
   if (!isOutcomeOf(item, id)) {

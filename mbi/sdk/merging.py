@@ -60,7 +60,7 @@ class Merger:
         """Set when a parcel is queued, or when there may be room for another batch."""
         self._batches: set[Batch] = set()
         self._new_batches: set[Batch] = set()
-        """Those of ``_batches`` that wait for their first response."""
+        """The members of ``_batches`` that wait for their first response."""
         self._progress_s = 0.0
         """The monotonic time at which any call last made progress."""
         self._last_error: BaseException | None = None

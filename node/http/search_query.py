@@ -15,7 +15,7 @@ _CLOSING_MARKS: Final = _QUOTATION_MARKS + ">)].,;!? "
 _INVISIBLE: Final = re.compile("[\u00ad\u200b-\u200f\u202a-\u202e\u2060-\u2069\ufeff]")
 """The characters that mail programs insert to break a long word, or to set its direction."""
 _LINE_BREAK: Final = re.compile("[ >]")
-"""What is left of a line break in an id, also in a quoted e-mail."""
+"""The characters that a line break leaves in an id, also in a quoted e-mail."""
 _LABEL: Final = re.compile("^(account|block|courtorder|fingerprint|settlement|transaction)?[:#]*")
 """The words that the explorer and the command line put before an id, without their spaces."""
 _LINKS: Final = (
@@ -36,12 +36,12 @@ class SearchQuery:
     text: str
     """The query without the punctuation around it. For a link or a sentence, it is the id in it."""
     spellings: tuple[str, ...]
-    """What the query can mean as a whole asset id, most literal first. The reference of a title
+    """The asset ids that the whole query can mean, most literal first. The reference of a title
     can have spaces, and can end in punctuation."""
     id_start: str
     """``text`` up to any ellipsis, in lower case and without a label or white space."""
     id_end: str | None
-    """What follows the ellipsis of a shortened id. It is None if there is no ellipsis."""
+    """The text after the ellipsis of a shortened id. It is None if there is no ellipsis."""
 
     @property
     def hash_start(self) -> str:

@@ -37,7 +37,7 @@ class Line:
     outcome: Outcome = "not_sent"
     """``conflict`` means that the key was used for another request, or was given up."""
     transaction_id: str | None = None
-    """For a conflict, this is the transaction that has used the key."""
+    """The line's transaction, or for a conflict, the transaction that has used the key."""
     reason: str | None = None
     """The ledger's code for a failure or a conflict."""
     detail: str | None = None
