@@ -136,4 +136,4 @@ def test_the_questions_of_a_local_network_take_a_turn() -> None:
     Path("net/genesis.json").write_text("edited")
     assert_one_turn("localnet reset --dir net", "has no effect", "[y/N]")
     mbi("localnet compose --dir compose")
-    assert_one_turn("localnet compose --dir compose --validators 7", "first remove it", "[y/N]")
+    assert_one_turn("localnet compose --dir compose --validators 7", "deletes its chain", "[y/N]")
