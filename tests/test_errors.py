@@ -7,6 +7,7 @@ import importlib
 import inspect
 import pickle
 import pkgutil
+from annotationlib import Format
 from pathlib import Path
 from typing import Any, Final
 
@@ -55,7 +56,7 @@ def error_classes() -> list[type[BaseException]]:
 def example(kind: type[BaseException]) -> BaseException:
     if not inspect.isfunction(kind.__init__):
         return kind("message")
-    parameters = inspect.signature(kind).parameters.values()
+    parameters = inspect.signature(kind, annotation_format=Format.STRING).parameters.values()
     return kind(**{item.name: EXAMPLES.get(item.annotation, item.name) for item in parameters})
 
 

@@ -46,8 +46,6 @@ values are validated when a request is sent. A list is copied into a tuple, so y
 This file is generated from the ledger's classes by ``python -m tools.generate``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from copy import deepcopy
 from dataclasses import dataclass, field
@@ -65,12 +63,12 @@ class MinorUnits:
     value: int
 
 
-Amount = Decimal | str | MinorUnits
+type Amount = Decimal | str | MinorUnits
 """A ``Decimal`` or a string counts whole units, such as ``"12.50"``, and is never rounded. A
 ``float`` is rejected because it is inexact. An ``int`` is rejected because its unit is ambiguous,
 and so is a string without a decimal point, unless the asset has no decimals."""
 
-Shares = int
+type Shares = int
 """A number of shares of a title."""
 
 Bytes = bytes | str

@@ -6,7 +6,6 @@ and for decorated functions, and no file is ever modified.
 """
 
 from __future__ import annotations
-import __future__
 
 import ast
 import hashlib
@@ -72,10 +71,10 @@ class Mutant:
             original = original.fget
         original = inspect.unwrap(original)
         defined: dict[str, Any] = {}
-        code = compile(self.source, self.path, "exec", __future__.annotations.compiler_flag)
+        code = compile(self.source, self.path, "exec")
         exec(code, vars(module), defined)
         (mutated,) = defined.values()
-        # Python 3.13 and later warn if a mutant has removed the only `yield` of a generator.
+        # Python warns if a mutant has removed the only `yield` of a generator.
         with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
             original.__code__ = mutated.__code__
         original.__defaults__ = mutated.__defaults__
