@@ -13,8 +13,6 @@ notarization or a finalization from that view.
 Labels such as EP2 name the rules in section 8 of ``docs/protocol.md``.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 

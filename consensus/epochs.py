@@ -24,8 +24,6 @@ The replica implements these rules of protocol sections 8.12 and 8.13:
 An engine that has halted because it detected a safety violation (rule HA1) is never replaced.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, field, replace
 from typing import Final

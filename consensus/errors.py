@@ -5,8 +5,6 @@ such as a block whose timestamp is still in the future, the check raises no erro
 verdict ``NOT_YET`` instead, and is repeated later.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 

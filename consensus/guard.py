@@ -24,8 +24,6 @@ The labels RS2 (quarantine) and P5 (pruning of votes) name rules in section 8 of
 ``docs/protocol.md``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -17,8 +17,6 @@ beacon, and messages which show that other validators are active.
 Timing affects only liveness. A timer that fires early or late never endangers safety.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from hashlib import sha256
 from typing import Final

@@ -9,8 +9,6 @@ The engine uses this record for three optimizations, none of which affects safet
 Labels such as RE1 name the rules in section 8 of ``docs/protocol.md``.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Final

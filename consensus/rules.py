@@ -34,8 +34,6 @@ the state and history roots (V3), the choice of the next validator set (V5) and 
 (V6).
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from hashlib import sha256
 from itertools import islice, zip_longest

@@ -22,8 +22,6 @@ a block, so they cannot endanger safety. The ADR explains the numbers, and shows
 protocol's requirements for liveness.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from consensus.ports import Timing

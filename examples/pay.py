@@ -90,7 +90,7 @@ try:
     key = load_pem_private_key(Path(key_file).read_bytes(), password=None)
 except OSError as error:
     sys.exit(f"nothing was sent, because {key_file} cannot be read: {error.strerror}")
-except (ValueError, TypeError):  # An encrypted key raises TypeError.
+except ValueError, TypeError:  # An encrypted key raises TypeError.
     sys.exit(f"nothing was sent, because {key_file} is not an unencrypted PEM key")
 if not isinstance(key, Ed25519PrivateKey):
     sys.exit(f"nothing was sent, because {key_file} is not an Ed25519 key")

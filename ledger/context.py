@@ -6,8 +6,6 @@ it replaced. The journal is used to roll back a failed transaction, and to check
 transaction did not create or destroy value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sized
 from typing import Any, Protocol
 

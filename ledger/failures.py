@@ -1,7 +1,5 @@
 """Describes a failed transaction for people. No rule of the ledger depends on these texts."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.errors import AccountUnknown

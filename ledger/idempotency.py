@@ -10,8 +10,6 @@ Each original adds an entry to an append-only log. The log is not in the state t
 a running hash of it, so a node need not keep used keys in memory, or read them to start (ADR 0049).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from hashlib import sha256
 from typing import Final

@@ -13,8 +13,6 @@ an unknown or invalid field is rejected, and the error gives its path, such as `
 A field may be omitted only if it has a default or is optional. See protocol section 2.6.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from codecs import BOM_UTF8

@@ -15,8 +15,6 @@ Leaves are only appended. All its pages are stored on disk, and only the last pa
 the tree's *right edge*, is kept in memory. See protocol sections 6.1 and 6.5.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterable, Sequence
 from hashlib import sha256
 from typing import Final, Protocol

@@ -11,8 +11,6 @@ Movements are not part of the protocol's data. They follow from the events in a 
 line of an account's statement is one movement.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Literal, NamedTuple
 

@@ -6,8 +6,6 @@ writes such an operation must therefore state these fields. This is not a rule o
 binary form always has every field.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -12,8 +12,6 @@ same results. A new rule for transfers therefore needs a condition here that exc
 transactions to which the rule applies.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.context import ExecutionContext, RecordReader

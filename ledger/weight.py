@@ -9,8 +9,6 @@ part of the protocol and stay the same on faster or slower hardware. To compare 
 CPU time, run ``python -m tools.measure.weights``.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 BASE_WEIGHT: Final = 20

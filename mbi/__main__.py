@@ -1,7 +1,5 @@
 """Entry point for ``python -m mbi``."""
 
-from __future__ import annotations
-
 from mbi.cli import main
 
 if __name__ == "__main__":

@@ -151,7 +151,7 @@ def has_shape(value: Any, shape: Any) -> bool:
     """
     match shape, value:
         case tuple(), list():
-            return len(value) == len(shape) and all(map(has_shape, value, shape))
+            return len(value) == len(shape) and all(map(has_shape, value, shape, strict=True))
         case list(), list():
             return all(has_shape(item, shape[0]) for item in value)
         case dict(), [tag, *_]:

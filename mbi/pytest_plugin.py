@@ -1,7 +1,5 @@
 """The pytest plugin, which pytest loads automatically when this package is installed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 

@@ -13,8 +13,6 @@ The memory that a restore needs is a few bytes per state record, and one balance
 account's balance of one asset) that changed in the snapshot's blocks.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from itertools import islice

@@ -1,7 +1,5 @@
 """The values that the SDK returns: receipts, used keys, events, deposits and settlements."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from datetime import datetime
 from decimal import Decimal

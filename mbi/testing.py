@@ -9,8 +9,6 @@ With pytest, the fixture ``devnet`` gives each test its own :class:`Devnet`::
 Other test frameworks can use ``with Devnet() as devnet``. This module does not need pytest.
 """
 
-from __future__ import annotations
-
 import secrets
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Versions of the installed packages, for `mbi version` and benchmark results."""
 
-from __future__ import annotations
-
 import importlib.metadata
 import re
 

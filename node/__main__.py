@@ -5,8 +5,6 @@ code is 0 after such a signal, 1 after a failure that a restart may cure, and 2 
 needs an operator. After a failure, the last line on standard error gives the reason.
 """
 
-from __future__ import annotations
-
 import argparse
 import errno
 import os

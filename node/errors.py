@@ -16,8 +16,6 @@
 The ledger's ``InvariantViolation`` is not a ``NodeError``. It indicates a bug and stops the node.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

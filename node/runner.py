@@ -8,8 +8,6 @@ without I/O. The *runner* connects both to the event loop, the disk and the netw
 Start reading at :meth:`ConsensusRunner.run`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

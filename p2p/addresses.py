@@ -1,7 +1,5 @@
 """Parses and formats network addresses: ``host:port``, or ``[::1]:port`` for an IPv6 host."""
 
-from __future__ import annotations
-
 import re
 from ipaddress import IPv6Address
 from typing import Final

@@ -11,8 +11,6 @@ time that consensus needs. While a group as a whole is over its limit, each memb
 equal part of that limit. A member that uses less than its part is not slowed down.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 BURST_S: Final = 1.0

@@ -9,8 +9,6 @@
         └── PeerLeft      the peer closed the connection with a Goodbye
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.errors import PicklableError

@@ -4,8 +4,6 @@ A handshake costs several milliseconds of CPU time before the client has proved 
 limits are therefore kept per *source*, which is an IPv4 address or an IPv6 /64 network.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from functools import lru_cache

@@ -14,8 +14,6 @@ peer, being an authority, could sign a certificate for some other key. The node 
 check, after the handshake, that the key in the certificate is on its peer list.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 from collections.abc import Iterable, Iterator

@@ -11,8 +11,6 @@ ignored, because a quorum may need its votes and blocks. The limit on the CPU ti
 still applies (see :mod:`p2p.budget`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from dataclasses import dataclass

@@ -19,8 +19,6 @@ frames stay in the buffer, and the owner of the socket stops reading for :meth:`
 seconds.
 """
 
-from __future__ import annotations
-
 import math
 import sys
 import time

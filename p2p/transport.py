@@ -4,8 +4,6 @@
 connection that completes the TLS handshake becomes a :class:`p2p.channel.Channel`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import socket

@@ -24,8 +24,6 @@ A block's header is checked against the block hash when the block is read. This 
 because LevelDB's checksums would not detect a file that was copied from another node's database.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, NamedTuple

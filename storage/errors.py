@@ -10,8 +10,6 @@
     HistoryPruned       a read needs a block that this node does not retain; this is no failure
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from ledger.errors import PicklableError, StateUnreadable

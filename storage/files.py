@@ -1,7 +1,5 @@
 """File system helpers that behave the same on every supported Python version."""
 
-from __future__ import annotations
-
 import os
 from io import BytesIO
 from pathlib import Path
@@ -25,7 +23,7 @@ def path_exists(path: Path) -> bool:
     """
     try:
         path.stat()
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return False
     return True
 

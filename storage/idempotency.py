@@ -4,8 +4,6 @@ The state has only a running hash of the log, so a lookup relies on LevelDB's ch
 the state root (ADR 0049). Reading the whole log verifies it against that hash.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 

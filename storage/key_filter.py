@@ -11,8 +11,6 @@ therefore answers only after a complete *fill*, and a used key reaches it in one
 The filter is never stored, and only a running node fills it (ADR 0049).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable, Iterator
 from itertools import combinations, cycle, islice

@@ -10,8 +10,6 @@ too, and runs in another thread. All other methods are fast enough to be called 
 A node uses the implementation in ``storage.leveldb``. This module also has one in memory.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol

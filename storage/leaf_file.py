@@ -8,8 +8,6 @@ The file is not mapped into memory, because a full or failing disk would then ki
 SIGBUS instead of an error message.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

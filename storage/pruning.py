@@ -19,8 +19,6 @@ has ``SPAN_TOPICS_MAX`` topics. Each of its remaining blocks then has entries of
 an entry is the topic followed by a height: the span's first height, or that single block's height.
 """
 
-from __future__ import annotations
-
 from math import ceil
 from typing import TYPE_CHECKING, Final
 

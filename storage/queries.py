@@ -4,8 +4,6 @@ Consensus and execution need none of them. :mod:`storage.chain` writes the data,
 *chunks* in which it is stored and the heights that a pruned node *retains*.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple

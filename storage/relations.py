@@ -11,8 +11,6 @@ by the related id. The two queries are:
   each settlement's id.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import TYPE_CHECKING
 

@@ -53,8 +53,6 @@ A change to this layout that makes existing databases unreadable must increase
 :data:`SCHEMA_VERSION`, and migrate the databases of every earlier release.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import IntEnum
 from functools import lru_cache

@@ -11,8 +11,6 @@ A running restore holds an ``flock`` on the parent of the staging directory. Any
 take that lock before deleting the staging directory, so a running restore never loses its files.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

@@ -9,8 +9,6 @@ A log consists of 32 KiB blocks, which hold checksummed *records*. A batch is on
 split into several at the ends of blocks. ``doc/log_format.md`` of LevelDB specifies the format.
 """
 
-from __future__ import annotations
-
 import fcntl
 import logging
 import os

@@ -17,8 +17,6 @@ A lookup for block H reads only rows above H, so the rows of pruned blocks can b
 Transfers change no total, so they write nothing here.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import TYPE_CHECKING, Final
 

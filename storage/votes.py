@@ -9,8 +9,6 @@ rule P5 of the protocol). The floor rises with every finalized block, so only th
 few rounds are stored.
 """
 
-from __future__ import annotations
-
 from heapq import heappop, heappush
 from typing import TYPE_CHECKING, Any, Final
 

@@ -1,7 +1,5 @@
 """The production source follows `source_rules`, and each rule detects a violation."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Make prepares the environment, and deletes only one that it created. All tests use copies."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

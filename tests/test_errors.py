@@ -1,7 +1,5 @@
 """Every error can be copied and pickled, as ``multiprocessing`` does with a worker's error."""
 
-from __future__ import annotations
-
 import copy
 import importlib
 import inspect

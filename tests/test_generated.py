@@ -1,7 +1,5 @@
 """The committed API descriptions match the code. Other tests check the other generated files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

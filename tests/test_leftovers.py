@@ -1,7 +1,5 @@
 """A test run notices the nodes that it leaves running, and no others."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

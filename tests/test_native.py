@@ -1,7 +1,5 @@
 """The Rust extension is optional, and building it never downloads a toolchain."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

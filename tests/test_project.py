@@ -1,7 +1,5 @@
 """The dependency lock, the set-up task and the links in the documents all work."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

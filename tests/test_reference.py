@@ -1,7 +1,5 @@
 """The commands, routes, metrics, files, constants and settings that documents name all exist."""
 
-from __future__ import annotations
-
 import importlib
 import re
 import shlex

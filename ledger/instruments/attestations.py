@@ -11,8 +11,6 @@ create, block or revoke.
 See protocol section 4.10.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec.structs import replace

@@ -16,8 +16,6 @@ which is the organisation that the account belongs to.
 See protocol section 4.7 and ADR 0036.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

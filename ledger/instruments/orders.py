@@ -11,8 +11,6 @@ expires within three days. For 30 days after such an order, any further hold on 
 the same account needs the signatures of two agencies. See protocol section 4.7.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.context import ExecutionContext

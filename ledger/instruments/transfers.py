@@ -6,8 +6,6 @@ burns, settlements and orders need the functions at the end of this module, whic
 See protocol section 4.4.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from ledger.context import ExecutionContext, validate_may_act

@@ -7,8 +7,6 @@ Low CPU use proves nothing. A program that waits for a disk, for a link or for i
 quota looks idle, whether it is a node or the load generator.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from mbi.bench.load import CONNECTIONS_PER_NODE

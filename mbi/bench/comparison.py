@@ -4,8 +4,6 @@ Runs with equal parameters form one *row*. A row's *marks* are the reasons why i
 another row may not come from the parameters.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path

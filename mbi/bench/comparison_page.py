@@ -1,7 +1,5 @@
 """Draws a comparison as one self-contained HTML page of bar charts, without scripts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from html import escape
 from importlib import resources

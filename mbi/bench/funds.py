@@ -4,8 +4,6 @@ The *funder* is an existing account, the admin of an organisation. The keys of t
 never stored, so their test money is lost after the run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
 from typing import Final

@@ -14,8 +14,6 @@ Requests are spread over all nodes that respond. The generator learns the outcom
 blocks that :mod:`mbi.bench.reader` delivers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time
@@ -471,7 +469,7 @@ class Generator:
                 status = msgspec.json.decode(response.body, type=_Status)
                 self._reader.on_status(url, status.height)
                 await self._record_block_wait(connection, status.network_height, asked_s)
-        except (Unreachable, msgspec.DecodeError):
+        except Unreachable, msgspec.DecodeError:
             return False
         return True
 
@@ -574,7 +572,7 @@ async def _read_mempool_size(connection: HttpConnection) -> int | None:
     try:
         response = await connection.request("/v1/mempool")
         return msgspec.json.decode(response.body, type=_Mempool).transactions
-    except (Unreachable, msgspec.DecodeError):
+    except Unreachable, msgspec.DecodeError:
         return None
 
 
@@ -607,7 +605,7 @@ def _problem_code(response: HttpResponse) -> str | None:
     """Return the code of a node's error response, or None if the response is something else."""
     try:
         return msgspec.json.decode(response.body, type=_Problem).code
-    except (msgspec.DecodeError, ValueError):
+    except msgspec.DecodeError, ValueError:
         return None
 
 

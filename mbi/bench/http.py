@@ -4,8 +4,6 @@ A general-purpose client library uses more CPU time per request than the node un
 load generator usually shares a machine with the nodes. This client sends one request at a time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from typing import Final, NamedTuple

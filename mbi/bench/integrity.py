@@ -6,8 +6,6 @@ balance matches the payments. A check that cannot be completed, for example beca
 catching up, is reported separately and counts as neither a pass nor a violation.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable

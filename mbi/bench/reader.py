@@ -8,8 +8,6 @@ although the next block exists, or is that far behind another node, all nodes ar
 to deliver the block is then watched.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Container, Sequence
@@ -124,7 +122,7 @@ class BlockReader:
                 try:
                     response = await connection.request(path, media_type=MSGPACK)
                     block = decode_block_ids(response.body)
-                except (Unreachable, msgspec.DecodeError):
+                except Unreachable, msgspec.DecodeError:
                     await asyncio.sleep(retry_s - time.monotonic())
                     continue
                 if block.height == self._next_heights[lane]:

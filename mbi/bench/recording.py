@@ -12,8 +12,6 @@ A *stage* is a period of uninterrupted load. Its statistics are computed for a c
 Both kinds of load, a fixed rate and a fixed number in flight, are counted in this way.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable

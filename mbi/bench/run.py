@@ -5,8 +5,6 @@ short stage, a *probe*, which estimates how many transactions to sign. If the us
 load, the run searches for the capacity with probes, and ends with a long stage at the knee.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import secrets

@@ -1,7 +1,5 @@
 """Reads the parameters and figures of a run from its saved ``result.json``."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from statistics import mean

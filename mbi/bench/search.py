@@ -12,8 +12,6 @@ Transactions are signed before a stage starts, so each stage needs an estimate o
 A load that the user chose gets a probe for the same reason.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from statistics import mean

@@ -1,7 +1,5 @@
 """The network that a benchmark measures: an existing one, or a temporary one that it starts."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

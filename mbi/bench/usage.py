@@ -1,7 +1,5 @@
 """Samples the CPU time and the memory that the nodes and the load generator use."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re
@@ -58,7 +56,7 @@ async def sample_usage(target: Target) -> Usage:
     """Read the counters of this machine and of all nodes."""
     metrics = await asyncio.gather(*map(_read_metrics, target.urls))
     if target.nodes:  # Prefer the processes, because only Linux nodes export their CPU time.
-        samples = list(map(_sample_process, target.nodes, metrics))
+        samples = list(map(_sample_process, target.nodes, metrics, strict=True))
     else:
         samples = list(map(_sample_metrics, metrics))
     names = map(target.node_name, target.urls)
@@ -111,7 +109,7 @@ def _sample_metrics(metrics: dict[bytes, bytes]) -> NodeUsage | None:
             rss_bytes=int(float(metrics[b"resident_memory_bytes"])),
             has_native_verifier=float(metrics[b"native_verifier"]) == 1,
         )
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None
 
 

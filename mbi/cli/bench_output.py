@@ -1,7 +1,5 @@
 """Prints the progress and the summary of a benchmark run, and the comparison of several."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 import time

@@ -1,7 +1,5 @@
 """The options that describe a new network for ``mbi dev``, ``localnet init`` and ``compose``."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

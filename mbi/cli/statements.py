@@ -8,8 +8,6 @@ page for the same block heights as the first, even if the chain grows in the mea
 dates and times are passed to the node unchanged, so they mean the same as in the HTTP API.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The commands ``mbi status``, ``mbi wait`` and ``mbi version``."""
 
-from __future__ import annotations
-
 import platform
 import time
 from typing import Any, Final

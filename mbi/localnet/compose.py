@@ -8,8 +8,6 @@ A node is *published* if the host can reach its HTTP API. The observers (nodes t
 published. If there are none, the first validator is.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import string

@@ -5,8 +5,6 @@ Docker Compose, it is also the name of a service, of a volume and of a host. The
 be free in all of these places, whether or not this network runs in containers.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

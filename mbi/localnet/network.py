@@ -14,8 +14,6 @@ A network's directory contains::
 No file contains the location of the directory, so it can be copied or moved.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os
@@ -352,7 +350,7 @@ def require_listed_http_hosts(nodes: Iterable[NodeEntry]) -> None:
             listed_host = urlsplit(node.http).hostname or ""
             listening = _resolve(configured_host)
             targets = _resolve(listed_host)
-        except (ConfigError, OSError, ValueError):
+        except ConfigError, OSError, ValueError:
             continue  # Only a certain disagreement may prevent a start.
         if any(_accepts(address, target) for address in listening for target in targets):
             continue

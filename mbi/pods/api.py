@@ -1,7 +1,5 @@
 """A minimal client for the Secrets and ConfigMaps in a pod's own Kubernetes namespace."""
 
-from __future__ import annotations
-
 import os
 import ssl
 from http import HTTPStatus

@@ -9,8 +9,6 @@ advanced. A *founder*, one of the first validators of a new network, skips the q
 first start (see :mod:`mbi.pods.founding`).
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import time

@@ -14,8 +14,6 @@ The record could be lost together with the whole cluster, and every validator wo
 founder again. The permission to found a network therefore also has a deadline.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from typing import Final
 

@@ -16,8 +16,6 @@ running node cannot write there, so it never creates a key that exists only in t
 is in the Secret, and survives the loss of the pod.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any, Final

@@ -8,8 +8,6 @@ The objects have the same form as those that an operator creates for a real netw
 and all procedures are the same for a trial and for a real network.
 """
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from typing import NamedTuple

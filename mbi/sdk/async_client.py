@@ -1,7 +1,5 @@
 """The client for asyncio. :mod:`mbi.sdk.client` documents its methods."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator, Mapping
@@ -153,11 +151,11 @@ class AsyncClient:
         """Return a settlement with checked terms. See :meth:`mbi.Client.settlement`."""
         return await self._run(settlements.settlement(self._pool, settlement_id))
 
-    def deposits(self, address: str, *, after: str | None) -> AsyncGenerator[Deposit, None]:
+    def deposits(self, address: str, *, after: str | None) -> AsyncGenerator[Deposit]:
         """Yield every amount that an account receives. See :meth:`mbi.Client.deposits`."""
         return self._listen(streams.deposits(self._pool, address, after))
 
-    def events(self, *topics: str, after: str | None) -> AsyncGenerator[Event, None]:
+    def events(self, *topics: str, after: str | None) -> AsyncGenerator[Event]:
         """Yield the events of some topics. See :meth:`mbi.Client.events`."""
         return self._listen(streams.events(self._pool, topics, after))
 
@@ -175,7 +173,7 @@ class AsyncClient:
 
     def items(
         self, path: str, *, limit: int | None = None, **query: str | int | None
-    ) -> AsyncGenerator[Json, None]:
+    ) -> AsyncGenerator[Json]:
         """Yield the items of all pages of a list. See :meth:`mbi.Client.items`."""
         return self._iterate(queries.items(self._pool, path, limit, query), self._perform)
 
@@ -183,7 +181,7 @@ class AsyncClient:
         """Return a block or a proof in its binary form, or a statement as a CSV file."""
         return await self._run(queries.download(self._pool, path, query))
 
-    def snapshot(self) -> AsyncGenerator[bytes, None]:
+    def snapshot(self) -> AsyncGenerator[bytes]:
         """Yield a node's snapshot in pieces. See :meth:`mbi.Client.snapshot`."""
         return self._iterate(queries.snapshot(self._pool), self._perform)
 
@@ -205,7 +203,7 @@ class AsyncClient:
 
     async def _iterate(
         self, steps: Steps[None], perform: Callable[[Step], Awaitable[Any]]
-    ) -> AsyncGenerator[Any, None]:
+    ) -> AsyncGenerator[Any]:
         """Perform the steps of a generator, and yield the item of each ``Emit`` step."""
         with closing(steps):
             result = None
@@ -250,7 +248,7 @@ class AsyncClient:
             self._merger = Merger(self._pool, self._run)
         return self._merger
 
-    def _listen(self, steps: Steps[None]) -> AsyncGenerator[Any, None]:
+    def _listen(self, steps: Steps[None]) -> AsyncGenerator[Any]:
         """Return a stream that the next ``close`` ends, even if it has not been iterated yet."""
         return self._iterate(steps, partial(self._perform_unless_closed, self._close_count))
 
@@ -264,7 +262,7 @@ class AsyncClient:
         try:
             await asyncio.wait([task])
             self._require_not_closed_since(close_count)
-        except (asyncio.CancelledError, UsageError):
+        except asyncio.CancelledError, UsageError:
             _abandon(task)
             raise
         finally:

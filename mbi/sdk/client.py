@@ -1,7 +1,5 @@
 """The synchronous client. :mod:`mbi.sdk.async_client` has the same methods for asyncio."""
 
-from __future__ import annotations
-
 import ssl
 import threading
 import time
@@ -270,7 +268,7 @@ class Client:
         """
         return self._run(settlements.settlement(self._pool, settlement_id))
 
-    def deposits(self, address: str, *, after: str | None) -> Generator[Deposit, None, None]:
+    def deposits(self, address: str, *, after: str | None) -> Generator[Deposit]:
         """Yield every amount that an account receives, once and in order, and wait for more.
 
         A deposit comes from a transfer, a mint or a settlement (an atomic exchange). A payment from
@@ -290,7 +288,7 @@ class Client:
         """
         return self._listen(streams.deposits(self._pool, address, after))
 
-    def events(self, *topics: str, after: str | None) -> Generator[Event, None, None]:
+    def events(self, *topics: str, after: str | None) -> Generator[Event]:
         """Yield the events of some topics, once and in order, and wait for more.
 
         The topics are those of ``GET /v1/events``, such as ``asset:issuer/MYR``, and the default is
@@ -326,7 +324,7 @@ class Client:
 
     def items(
         self, path: str, *, limit: int | None = None, **query: str | int | None
-    ) -> Generator[Json, None, None]:
+    ) -> Generator[Json]:
         """Yield the items of all pages of a list, or only the first ``limit`` items.
 
         Raises:
@@ -340,7 +338,7 @@ class Client:
         """Return a block or a proof in its binary form, or a statement as a CSV file."""
         return self._run(queries.download(self._pool, path, query))
 
-    def snapshot(self) -> Generator[bytes, None, None]:
+    def snapshot(self) -> Generator[bytes]:
         """Yield the file of ``GET /v1/snapshot`` in pieces. ``mbi node restore`` verifies it.
 
         Raises:
@@ -367,9 +365,7 @@ class Client:
                 value: T = stop.value
                 return value
 
-    def _iterate(
-        self, steps: Steps[None], perform: Callable[[Step], Any]
-    ) -> Generator[Any, None, None]:
+    def _iterate(self, steps: Steps[None], perform: Callable[[Step], Any]) -> Generator[Any]:
         """Perform the steps of a generator, and yield the item of each ``Emit`` step."""
         with closing(steps):
             result = None
@@ -400,7 +396,7 @@ class Client:
                 return self._run(attempt_alone(self._pool, parcel))
         return None
 
-    def _listen(self, steps: Steps[None]) -> Generator[Any, None, None]:
+    def _listen(self, steps: Steps[None]) -> Generator[Any]:
         """Return a stream that the next ``close`` ends, even if it has not been iterated yet."""
         return self._iterate(steps, partial(self._perform_unless_closed, self._close_count))
 

@@ -5,8 +5,6 @@ A signature covers minor units. A node that claimed six decimals for an asset wi
 *states* any larger number. The SDK and the ``mbi`` command share this rule.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

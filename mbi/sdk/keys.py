@@ -1,7 +1,5 @@
 """Private keys, and the interface for keys that are held elsewhere."""
 
-from __future__ import annotations
-
 import os
 import re
 import secrets

@@ -3,8 +3,6 @@
 A *document* is a decoded JSON response of the HTTP API.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable, Sequence

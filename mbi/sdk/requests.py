@@ -3,8 +3,6 @@
 A request here is not an HTTP request, but what an application wants one transaction to do.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager

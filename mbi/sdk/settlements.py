@@ -4,8 +4,6 @@ An affirmation signs only a settlement's id. The *terms* are the operation that 
 settlement, and the id is their hash. Without this check, a node could show a signer other terms.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from ledger.errors import LedgerError

@@ -8,8 +8,6 @@ with which the other side of a swap can collect its payment. :func:`check_claims
 before a claim is sent. The SDK and the command line share these functions.
 """
 
-from __future__ import annotations
-
 import time
 from typing import Final
 

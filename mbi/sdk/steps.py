@@ -7,8 +7,6 @@ A function that returns ``Steps[T]`` reads like a coroutine with ``yield from`` 
 ``await``. It yields one step at a time, receives that step's result, and finally returns a ``T``.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Generator, Hashable, Mapping, Sequence
 from http import HTTPStatus

@@ -4,8 +4,6 @@ The messages of a stream have ids that are the same on every node. The reader re
 as its *cursor*, and when a connection ends, it continues from there at any node.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Sequence

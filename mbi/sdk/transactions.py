@@ -1,7 +1,5 @@
 """Transactions that are built and signed without a network (protocol section 2)."""
 
-from __future__ import annotations
-
 import inspect
 import json
 import secrets

@@ -4,8 +4,6 @@ Credentials are separated from a URL as soon as it is parsed. The SDK's error me
 ``repr`` texts use only the rest of the URL, so they never reveal a password.
 """
 
-from __future__ import annotations
-
 import re
 from base64 import b64encode
 from collections.abc import Mapping

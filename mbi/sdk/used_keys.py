@@ -1,7 +1,5 @@
 """Finds out which requests have taken effect, by their idempotency keys (protocol section 2.8)."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 from itertools import accumulate

@@ -4,8 +4,6 @@ The chain of an archive is executed again. That of a pruned node is only checked
 validators' signatures.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable

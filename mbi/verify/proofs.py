@@ -1,7 +1,5 @@
 """Verifies a proof file, and decodes what it proves into the JSON form of the API."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -19,8 +19,6 @@ Gossiped transactions are dropped at once; the node fetches them later if a bloc
 both cases the transactions are never decoded, so overload costs little CPU time.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, deque
 from collections.abc import Callable, Hashable, Sequence

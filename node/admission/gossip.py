@@ -10,8 +10,6 @@ transactions of a node that cannot propose: an observer, or a validator that is 
 lost its turns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 

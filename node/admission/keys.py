@@ -5,8 +5,6 @@ validates keys last and in a separate queue, so that transactions without keys a
 is measured in *weight*, an estimate of CPU time (``ledger.weight``).
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from msgspec.structs import replace

@@ -7,8 +7,6 @@ that the transactions name. Work is measured in *weight*, an estimate of CPU tim
 (``ledger.weight``).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, deque
 from collections.abc import Callable, Hashable, Iterator

@@ -24,8 +24,6 @@ Size and delay are local choices of the leader within the network's limits. They
 rules.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections import OrderedDict, deque

@@ -13,8 +13,6 @@ persistence rules P1 to P4 in ``docs/protocol.md``):
    back to the driver.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import Counter, deque
 from collections.abc import Callable, Sequence

@@ -5,8 +5,6 @@ no automatic punishment. The members of the network are legal entities, and they
 validator through governance.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from typing import NamedTuple

@@ -8,8 +8,6 @@ The block, its receipts, its index entries and the new state are written togethe
 a transaction as final only after that write.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time
@@ -158,7 +156,7 @@ def block_batch(
 
 def _apply_in_steps(
     execution: BlockExecution, transactions: Sequence[DecodedTransaction]
-) -> Generator[None, None, None]:
+) -> Generator[None]:
     """Apply the transactions, and yield each time their weight adds up to ``STEP_WEIGHT``."""
     apply = execution.apply
     step_weight = 0

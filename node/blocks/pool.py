@@ -1,7 +1,5 @@
 """The block pool holds the blocks that are not executed yet, indexed by block hash."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final

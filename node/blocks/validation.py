@@ -11,8 +11,6 @@ up the transactions in its mempool and fetches the missing ones. The payload of 
 the last block of an epoch, is the next validator set instead.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Final, cast

@@ -14,8 +14,6 @@ exceeds the CPU time of the process. The remainder is spent in the event loop, s
 and the interpreter itself.
 """
 
-from __future__ import annotations
-
 import fcntl
 import mmap
 import time

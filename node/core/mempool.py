@@ -15,8 +15,6 @@ A *new request* is a transaction that a client submits to this node. It is subje
 than a transaction that a peer relays by gossip.
 """
 
-from __future__ import annotations
-
 from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import filterfalse, islice

@@ -9,8 +9,6 @@ list. To save CPU time, transaction metrics are updated per block, not per trans
 :class:`BatchHistogram` takes the values of a whole block in one call.
 """
 
-from __future__ import annotations
-
 import collections
 from bisect import bisect_left
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Runs long background work on the event loop, in short slices of time with pauses between them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, nullcontext

@@ -4,8 +4,6 @@ A peer may connect if it is listed in the configuration or in a member file, or 
 the current or a scheduled validator set.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Sequence
 from contextlib import contextmanager
 from time import thread_time

@@ -3,8 +3,6 @@
 It also keeps the timings of recent blocks and a short throughput history for the explorer.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict, deque
 from collections.abc import Iterable, Sequence

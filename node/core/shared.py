@@ -1,7 +1,5 @@
 """The state that all components of a node share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from contextlib import AbstractContextManager
 from typing import Any

@@ -1,7 +1,5 @@
 """Worker threads for disk writes and signature verification, which would block the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Sequence

@@ -6,8 +6,6 @@ which clock is wrong, and they make this node's readiness check fail if its own 
 the validators' clocks.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from statistics import median_high, median_low

@@ -13,8 +13,6 @@ validator (protocol section 9.6 and ADR 0046).
 Reports are unverified. They affect only the health signals, and never consensus.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from time import monotonic

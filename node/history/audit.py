@@ -20,8 +20,6 @@ The blocks come from the database of a stopped node (:func:`audit_home`), or fro
 running node (``mbi audit verify URL``).
 """
 
-from __future__ import annotations
-
 import struct
 from bisect import bisect_right
 from collections.abc import Callable, Mapping, Sequence

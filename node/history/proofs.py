@@ -11,8 +11,6 @@ Blocks are executed only after they are final, so the newest blocks are not yet 
 header. Claims about them become provable a few blocks later.
 """
 
-from __future__ import annotations
-
 from hashlib import sha256
 from typing import Final, NamedTuple
 

@@ -9,8 +9,6 @@ The task shares the event loop with consensus, so it works in short slices of ti
 between them.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from ledger.values import Height

@@ -5,8 +5,6 @@ Unknown sections and keys are rejected. Settings that all validators must agree 
 genesis file instead.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from ipaddress import IPv6Network, ip_network

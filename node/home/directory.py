@@ -18,8 +18,6 @@ Only :func:`init_home` creates a database. Opening a home never does, because a 
 starts with an empty database could sign votes that contradict its earlier votes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import closing
 from functools import cached_property

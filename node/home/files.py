@@ -5,8 +5,6 @@ could lose a file that was reported as written. If only that last step fails, th
 although the new file is in place.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -4,8 +4,6 @@ The key file then holds only the key's URI (RFC 7512), and its passphrase is the
 module needs the optional package ``python-pkcs11``, so it is imported only for such a file.
 """
 
-from __future__ import annotations
-
 import re
 import threading
 from functools import cache

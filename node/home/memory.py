@@ -4,8 +4,6 @@ On Linux, Docker, Kubernetes and systemd limit the memory of a process through i
 (``cgroups(7)``). Control groups are nested, and the limits of all enclosing groups apply too.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Every command imports this module, so the module must not import anything that is slow to load.
 """
 
-from __future__ import annotations
-
 import tomllib
 from pathlib import Path
 from typing import Any, Final

@@ -4,8 +4,6 @@ The page combines the counters and histograms of ``node.core.metrics``, the stan
 metrics, and values that are read from the node's components at the time of the scrape.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections import Counter
 from collections.abc import Iterable, Mapping

@@ -12,8 +12,6 @@ An id such as ``1a2b3c4d:12-3-0:9f8e7d6c`` has three parts:
 An item has the same id on every node. Parts 1 and 3 detect mistakes, but do not prevent forgery.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

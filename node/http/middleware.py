@@ -1,7 +1,5 @@
 """The steps that apply to every request: origin checks, CORS, error responses and metrics."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

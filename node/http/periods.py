@@ -11,8 +11,6 @@ blocks, and the blocks that it still has are *retained*. A request that needs a 
 with HistoryPruned.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_left
 from datetime import datetime, timedelta

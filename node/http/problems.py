@@ -8,8 +8,6 @@ is documented automatically. The first line of the docstring is the title. Any l
 the advice to the client.
 """
 
-from __future__ import annotations
-
 import inspect
 import secrets
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Reads request bodies, with limits on their size and on the time that they take to arrive."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any, Final

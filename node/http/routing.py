@@ -24,8 +24,6 @@ The function reports an error by raising a ``node.http.problems.Problem``. Its s
 docstring also become its entry in the OpenAPI document (see ``tools.generate.openapi``).
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import re

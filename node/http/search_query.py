@@ -1,7 +1,5 @@
 """Reads the id in a search query, which people paste from e-mails, terminals and the explorer."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from typing import Final

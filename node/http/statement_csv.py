@@ -6,8 +6,6 @@ decoded JSON. A file consists of :data:`HEADING`, one row per line, and a last r
 file as complete.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 import re

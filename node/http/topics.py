@@ -5,8 +5,6 @@ select nothing, and to the client that would look like a chain without activity.
 therefore rejected unless its id is well formed. The id may name an object that does not exist yet.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

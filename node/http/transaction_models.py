@@ -5,8 +5,6 @@ decimal places of the assets involved, and the court orders that it ended. A cli
 display a page of transactions without further requests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final, Literal
 

@@ -5,8 +5,6 @@ fields. The INFO level is for changes of state only. Nothing is logged per trans
 payloads are never logged.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from datetime import UTC, datetime

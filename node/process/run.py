@@ -9,8 +9,6 @@ standard error gives the reason. A supervisor, such as systemd, should restart t
 the exit code is :data:`EXIT_NEEDS_OPERATOR`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """Keeps a failed write to standard output or standard error from changing the exit code."""
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -3,8 +3,6 @@
 None of them affects correctness. A setting that the platform does not support is skipped.
 """
 
-from __future__ import annotations
-
 import ctypes
 import gc
 import os

@@ -4,8 +4,6 @@ A request of a few bytes can ask for a megabyte of blocks. Each peer is therefor
 time spent on responding to it (see :mod:`p2p.budget`), and the peers are served in turn.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

@@ -5,8 +5,6 @@ the requester can try the next peer at once. ``node.sync.requests`` decides when
 is served.
 """
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Final
 

@@ -4,8 +4,6 @@ It uses ``http.client`` instead of the project's own client, so the tests see th
 program would.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ Only ``time.time`` and ``time.time_ns`` are shifted. Monotonic clocks, and there
 unaffected, just as when an operator sets the system clock.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

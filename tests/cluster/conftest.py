@@ -1,7 +1,5 @@
 """Fixtures for the cluster tests. The report of a failed test includes its nodes' logs."""
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterator
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Detection of private keys in responses, logs and other output, in any common encoding."""
 
-from __future__ import annotations
-
 import math
 from base64 import b64encode, urlsafe_b64encode
 from collections.abc import Iterator

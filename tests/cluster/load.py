@@ -1,7 +1,5 @@
 """Background load for tests, with a record of every transaction that was reported finalized."""
 
-from __future__ import annotations
-
 import itertools
 import threading
 import time

@@ -1,7 +1,5 @@
 """Helpers that run the project's programs as subprocesses, as a user would."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

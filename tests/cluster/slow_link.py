@@ -1,7 +1,5 @@
 """A TCP proxy that limits how fast one node receives from all its peers together."""
 
-from __future__ import annotations
-
 import socket
 import threading
 import time

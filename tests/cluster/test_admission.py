@@ -1,7 +1,5 @@
 """Transaction admission on a real network: one client's bad input does not harm others."""
 
-from __future__ import annotations
-
 import json
 import time
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """The pending transactions of a node that cannot propose reach a leader, or are removed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

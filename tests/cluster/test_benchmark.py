@@ -1,7 +1,5 @@
 """``mbi bench run`` on its own networks: each workload ends with correct balances."""
 
-from __future__ import annotations
-
 import json
 import signal
 from collections.abc import Iterator

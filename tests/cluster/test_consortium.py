@@ -1,7 +1,5 @@
 """Follows the local network guide's evaluation of named members, and changes their set."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A running node stops if its leaf file or a state record is damaged, and says what will help."""
 
-from __future__ import annotations
-
 from contextlib import closing, suppress
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """``mbi dev`` with real nodes: a new user's first commands work, and shutdown cleans up."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

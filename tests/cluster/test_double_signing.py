@@ -6,8 +6,6 @@ leader of the first view, in which the chain is idle until a transaction arrives
 nodes that could relay votes until both processes have proposed.
 """
 
-from __future__ import annotations
-
 import shutil
 from contextlib import ExitStack
 from functools import partial

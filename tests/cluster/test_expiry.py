@@ -1,7 +1,5 @@
 """Transaction expiry: a node reports ``expired`` only if the transaction can never be final."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """A validator whose database is lost or outdated does not vote until that is safe again."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import urllib.request

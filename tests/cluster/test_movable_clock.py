@@ -1,7 +1,5 @@
 """``mbi localnet advance`` moves the time of a whole local network, which keeps working."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from time import time

@@ -1,7 +1,5 @@
 """A network in which every node prunes: nobody pays twice, and a lost disk needs a snapshot."""
 
-from __future__ import annotations
-
 import secrets
 import shutil
 from collections.abc import Callable, Iterator

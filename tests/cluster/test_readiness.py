@@ -1,7 +1,5 @@
 """Readiness: a ready node can finalize a new transaction, and an unready node explains why."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The example operation of ``docs/changing-the-ledger.md`` works, in a copy of the source."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

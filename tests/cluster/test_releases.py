@@ -4,8 +4,6 @@
 or add a migration, and never write the archive again.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import struct

@@ -1,7 +1,5 @@
 """The sample economy: what it leaves to look at, and that it can be interrupted and repeated."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 from typing import Final
 from urllib.request import urlopen

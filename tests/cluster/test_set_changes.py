@@ -1,7 +1,5 @@
 """Validator set changes on a running network: joining, leaving and key rotation."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A node with three peers catches up over the slowest link that the operating guide allows."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from consensus.catchup import FETCH_BY_HASH_MAX

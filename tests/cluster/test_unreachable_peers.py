@@ -1,7 +1,5 @@
 """Unreachable peers: the node reports a useful reason for each and can still shut down."""
 
-from __future__ import annotations
-
 import json
 import socket
 from collections.abc import Iterator

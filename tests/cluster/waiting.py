@@ -1,7 +1,5 @@
 """Polling for conditions of other processes, with one deadline for all tests."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Final

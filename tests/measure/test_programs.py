@@ -1,7 +1,5 @@
 """The measuring programs run to their end. Their figures mean nothing at this size."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -5,8 +5,6 @@ parent's certificate and a deferred execution result. Accounts are identified by
 as ``alice+bank`` means that alice sends the transaction and both accounts sign it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, Final, NamedTuple

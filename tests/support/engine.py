@@ -5,8 +5,6 @@ records its effects. A test signature is a hash of the public key and the messag
 keys are needed, and verification still detects a changed message or signature.
 """
 
-from __future__ import annotations
-
 import gc
 from collections import deque
 from collections.abc import Iterable, Mapping

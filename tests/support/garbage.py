@@ -1,7 +1,5 @@
 """Finds objects that only the garbage collector would free (ADR 0038)."""
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Iterator
 from contextlib import contextmanager

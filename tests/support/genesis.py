@@ -3,8 +3,6 @@
 The test vectors contain these values, so changing them changes the vectors.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cache
 from typing import Final

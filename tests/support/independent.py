@@ -5,8 +5,6 @@ cryptography package. Agreement with the node shows that the document is suffici
 client.
 """
 
-from __future__ import annotations
-
 import hashlib
 import itertools
 from collections.abc import Sequence

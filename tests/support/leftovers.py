@@ -5,8 +5,6 @@ therefore recognized by a random value in the environment that it has inherited.
 ``make dev``, of another test run and of another xdist worker do not have that value.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """Builds nodes and their shared state for tests, on a test chain or in a new home directory."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable, Coroutine, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Short constructors for operations, which take account names instead of addresses."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.instruments.accounts import RegisterAccount

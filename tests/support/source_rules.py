@@ -5,8 +5,6 @@ build move packages. Each rule inspects the syntax tree of one file and yields i
 `test_architecture.py` applies the rules to the project. The import layers are in `pyproject.toml`.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Callable, Iterator

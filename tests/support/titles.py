@@ -1,7 +1,5 @@
 """Genesis records of charged titles, including states that no transaction can reach."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from ledger.genesis import asset_records

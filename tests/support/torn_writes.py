@@ -1,7 +1,5 @@
 """Builds LevelDB's write-ahead log, and tears its last write as a power failure does."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 from typing import Final

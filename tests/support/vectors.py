@@ -1,7 +1,5 @@
 """Reads the committed test vectors, without running their generators."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any, Final

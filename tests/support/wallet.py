@@ -1,7 +1,5 @@
 """Signs transactions for tests that post the bytes themselves, with any nonce or expiry."""
 
-from __future__ import annotations
-
 import secrets
 import time
 from collections.abc import Iterable, Sequence

@@ -4,8 +4,6 @@ It is far too slow for production. Tests compare the libraries' results with it,
 signatures that no correct signer would produce.
 """
 
-from __future__ import annotations
-
 from hashlib import sha512
 
 P = 2**255 - 19

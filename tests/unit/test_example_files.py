@@ -1,7 +1,5 @@
 """The examples explain a missing or malformed file, before they contact a node."""
 
-from __future__ import annotations
-
 import runpy
 from pathlib import Path
 from typing import Final

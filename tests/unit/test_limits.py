@@ -1,7 +1,5 @@
 """The relations between limits whose violation would stall a network or strand a node."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

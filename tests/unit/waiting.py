@@ -1,7 +1,5 @@
 """Polling helpers and the two durations that keep unit tests independent of machine speed."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

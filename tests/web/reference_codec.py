@@ -4,8 +4,6 @@ The input is a JSON list of operations. The output lists their encodings in hex,
 operation that the codec, the rule for text or the rule for asset ids rejects.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 

@@ -4,8 +4,6 @@ The output is a JSON object. Its `transactions`, `receipts` and `records` are li
 arguments of the client's decoding function, followed by the expected result.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

@@ -3,8 +3,6 @@
 Usage: sdk_through_proxy.py URL CERTIFICATE_FILE KEY_DIRECTORY
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 import sys

@@ -4,8 +4,6 @@ Only the proof vectors have their own command, because old proofs must remain va
 ``tools.generate.proofs``).
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from functools import partial

@@ -4,8 +4,6 @@
 schema. Delete an example from ``api_examples.json`` to have it recorded again.
 """
 
-from __future__ import annotations
-
 import json
 from datetime import timedelta
 from typing import Any, Final

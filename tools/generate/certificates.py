@@ -1,7 +1,5 @@
 """Vectors for quorums, leaders, votes and certificates (protocol sections 8.1 to 8.4)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import cache
 from itertools import combinations

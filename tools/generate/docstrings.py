@@ -1,7 +1,5 @@
 """Extracts the descriptions that the API publishes from the docstrings in the source code."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import re

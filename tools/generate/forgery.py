@@ -5,8 +5,6 @@ and therefore leave every other check of the proof intact. No block is executed:
 cannot tell, because it relies on the validators for all rules outside protocol section 10.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """Generates the binary layouts of operations, events and records for the JavaScript client."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Final

@@ -4,8 +4,6 @@ The document is designed for client code generators: every struct is a named sch
 structs has a discriminator, and every integer has a format. Descriptions come from docstrings.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping

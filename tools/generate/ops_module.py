@@ -4,8 +4,6 @@
 checkers can read it.
 """
 
-from __future__ import annotations
-
 import re
 import textwrap
 from enum import IntEnum

@@ -3,8 +3,6 @@
 An invalid file violates one rule, unless its case is about the order of two checks.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from typing import Any, Final

@@ -5,8 +5,6 @@ proofs, ``proofs.json`` has the chain id, genesis header and initial validators 
 needs. The proofs cross three changes of the validator set.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any, Final

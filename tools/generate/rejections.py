@@ -5,8 +5,6 @@ rejected before its signatures are verified. ``signatures.json`` covers invalid 
 ``limits`` covers the range or length of each field.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

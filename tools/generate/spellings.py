@@ -1,7 +1,5 @@
 """Operations as JSON text: the defaults of omitted fields, and spellings that a reader rejects."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -4,8 +4,6 @@ Each table lies between ``<!-- table NAME -->`` and ``<!-- end -->``. The comman
 ``python -m tools.generate`` rewrites the tables, and a test checks that they are up to date.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import types

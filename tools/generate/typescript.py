@@ -1,7 +1,5 @@
 """Generates the TypeScript types of all operations and events for the JavaScript client."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any, Final
 

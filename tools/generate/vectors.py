@@ -4,8 +4,6 @@ Other implementations test themselves against these JSON files, so any change to
 a change to the protocol.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -5,8 +5,6 @@ any language can encode and sign every operation without a hand-written list of 
 ``clients/js/codec.js`` is an example.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from functools import cache
 from typing import Annotated, Any, Final, NewType, get_args, get_origin

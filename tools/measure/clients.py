@@ -11,8 +11,6 @@ Node.js.
 Run nothing else on the machine. Shares vary by a fifth between runs, so take the median of three.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

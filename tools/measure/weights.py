@@ -10,8 +10,6 @@ if it is similar for all cases. A low value is harmless, but a high value is a c
 network. Add a case for every operation that has a loop, or that reads an unusual amount of state.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 import time

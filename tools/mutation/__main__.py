@@ -3,8 +3,6 @@
 The exit code is 1 if a mutant survives that ``equivalent.toml`` does not list.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import multiprocessing

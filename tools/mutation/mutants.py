@@ -5,8 +5,6 @@ the code object of the live function, so it works for methods of msgspec structs
 and for decorated functions, and no file is ever modified.
 """
 
-from __future__ import annotations
-
 import ast
 import hashlib
 import inspect

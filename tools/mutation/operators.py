@@ -4,8 +4,6 @@ Most operators come from mutmut. The others make the typical mistakes of validat
 mutmut does not make: a forgotten check, a forgotten call, or ``any`` in the place of ``all``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 

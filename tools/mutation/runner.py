@@ -10,8 +10,6 @@ kills, the runner then repeats the test without the mutant. The timeout counts o
 takes less than a quarter of the time limit. Otherwise it tries the mutant with a longer limit.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import pickle

@@ -4,8 +4,6 @@ A transaction's ``sender`` and an operation's ``source`` and ``second`` are name
 fill in. The functions here take transactions and settlements in the JSON form of the HTTP API.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 

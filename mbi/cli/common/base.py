@@ -8,8 +8,6 @@ other option that takes a value is an error, unless its help says it is repeatab
 This module is loaded for ``mbi --help``, so it imports slow modules only when they are needed.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

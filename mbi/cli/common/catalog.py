@@ -4,8 +4,6 @@
 their dependencies.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 

@@ -9,8 +9,6 @@ goes: with two decimals, 1250 minor units are 12.50. A *title* is an asset for o
 as a plot of land. A *register* is an asset that lists titles. A title's id is ``REGISTER:NAME``.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Mapping
 from functools import cached_property

@@ -4,8 +4,6 @@ A node is *stale* if its route ``/readyz/reads`` fails. A command that shows the
 refuses such a node. A command that shows history, or helps to diagnose an outage, only warns.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import click

@@ -6,8 +6,6 @@ signature. These descriptions use only the operations and the checked terms of s
 work offline, and a node cannot suppress them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ledger.instruments.assets import Burn, Mint, Transfer

@@ -4,8 +4,6 @@ Such an error names its subject, then the cause, and then the advice. The cause 
 it never comes last, where a user would paste it together with the suggested command.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

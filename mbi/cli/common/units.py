@@ -8,8 +8,6 @@ To convert an amount, the caller needs the number of decimals, which depends on 
 record.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from datetime import date, datetime, timedelta

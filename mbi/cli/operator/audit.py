@@ -5,8 +5,6 @@ A *pruned* node has deleted the blocks below its *first retained height*. An *ep
 with one validator set, and a *checkpoint* is the trusted hash of the block that opened an epoch.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict
 from pathlib import Path

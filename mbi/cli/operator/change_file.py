@@ -7,8 +7,6 @@ A change file is JSON. It is passed between operators, so its format and all of 
 verified whenever it is read.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from pathlib import Path

@@ -8,8 +8,6 @@ the change cannot mislead the operators with a false description. That state is 
 word, so every signed value is shown, even one that the node calls unchanged.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 

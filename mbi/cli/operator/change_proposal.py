@@ -7,8 +7,6 @@ The output file may already contain a *pending* change, one that has not been ap
 values then come from the pending change instead, so that the options amend it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path

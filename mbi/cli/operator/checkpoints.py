@@ -9,8 +9,6 @@ dishonest node can thus supply an outdated checkpoint, which protects less, or a
 the new node reaches only on a fork.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 
@@ -110,7 +108,7 @@ def ask_for_checkpoints(session: Session, url: str, expected_chain_id: str) -> N
             page = client.get("/v1/epochs", order="desc", limit=EPOCHS_COMPARED_MAX)
         except MbiError as error:
             return NodeCheckpoints({}, str(error))
-        except (KeyError, TypeError):
+        except KeyError, TypeError:
             return NodeCheckpoints({}, f"the node at {client.url} sent an invalid status")
     if listed := _read_page(page):
         return NodeCheckpoints(listed, problem)
@@ -123,7 +121,7 @@ def _read_page(page: Json) -> Checkpoints:
         # `repr` keeps a string from passing for a number.
         texts = tuple(f"{item['epoch']!r}:{item['hash']}" for item in page["items"])
         return parse_checkpoints(texts)
-    except (KeyError, TypeError, UsageError):
+    except KeyError, TypeError, UsageError:
         return {}
 
 

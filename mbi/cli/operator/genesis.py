@@ -5,8 +5,6 @@ is built from the member files (:mod:`node.home.members`) of the founding organi
 file lists one organisation's public keys and nodes, and the licences and powers that it asks for.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The click options and arguments of the commands that work on a node's home directory."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import click

@@ -5,8 +5,6 @@ for each organisation, which lists the addresses and public keys of that organis
 node's peers are the nodes in those files, and any that ``p2p.peers`` in ``config.toml`` adds.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager

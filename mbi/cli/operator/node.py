@@ -7,8 +7,6 @@ copies of the member files, and the nodes that they list are the node's peers.
 Several imports are inside functions, so that a command loads only the modules that it needs.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -5,8 +5,6 @@ can end (rule RS2 in protocol section 8.12). The check believes the node that it
 because a false response can only cause a needless refusal, or a quarantine that does not end.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 

@@ -12,8 +12,6 @@ state must not be from an earlier epoch than any checkpoint.
 The database is built in a *staging directory*, which is renamed when it is complete.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Generator, Iterator
@@ -190,7 +188,7 @@ def _open_source(session: Session, source: str) -> Iterator[Readable]:
         )
 
 
-def _download(session: Session, node_url: str) -> Generator[bytes, None, None]:
+def _download(session: Session, node_url: str) -> Generator[bytes]:
     """Yield the pieces of a node's snapshot, and wait while the node is too busy to begin."""
     deadline_s = time.monotonic() + session.wait_timeout_s(BUSY_TIMEOUT_S)
     with Client(node_url, timeout=READ_TIMEOUT_S, retry=False) as client:

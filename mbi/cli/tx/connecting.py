@@ -1,7 +1,5 @@
 """The clients of ``send-many`` and ``give-up``, which outlast failures of single requests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """``--dry-run``: asks a node what a transaction would do, and prints the verdict."""
 
-from __future__ import annotations
-
 from typing import NoReturn
 
 from ledger.transaction import DecodedTransaction

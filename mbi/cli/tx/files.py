@@ -9,8 +9,6 @@ An operation that affirms or cancels a settlement contains only its id. For sign
 offline, both kinds of file list the settlements' ``terms`` until the last signature is added.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """``mbi tx give-up``: uses up an idempotency key, so that its request can never take effect."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final

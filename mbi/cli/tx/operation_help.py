@@ -4,8 +4,6 @@ An operation is one action in a transaction, such as a transfer. Its command has
 of its fields, including the fields of nested structures such as an asset's policy.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from enum import IntEnum

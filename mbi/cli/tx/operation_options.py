@@ -18,8 +18,6 @@ too, unless they contain amounts. JSON counts amounts in *minor units* (10050 fo
 same digits would mean one amount in JSON and another in an ordinary option.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re
@@ -362,7 +360,7 @@ def _parse_json(text: str, annotation: Any, option: str) -> Any:
         return codec.read(text, option)
     try:
         json_value = json.loads(_BOOLEAN_WORDS.get(text, text))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         json_value = text  # It is not JSON. Read it as a string again, to raise the codec's error.
     return codec.read(json_value, option)
 

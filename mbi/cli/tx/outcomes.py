@@ -1,7 +1,5 @@
 """Prints the outcome of a transaction, and advises the user if it is not known."""
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 from typing import Final

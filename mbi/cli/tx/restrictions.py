@@ -4,8 +4,6 @@
 limits. The current values come from an earlier operation of the same draft, or else from a node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from ledger.instruments.assets import CreateAsset, SetAsset

@@ -1,7 +1,5 @@
 """Checks, before anything is signed, that the signers can act for the sending account."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import NamedTuple
 

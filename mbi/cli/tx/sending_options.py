@@ -1,7 +1,5 @@
 """The options of the commands that sign or submit a transaction."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import click

@@ -8,8 +8,6 @@ accepts the transaction even if the node's clock is ahead or behind. With ``--at
 at the given time.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterable, Sequence
 from typing import Final

@@ -4,8 +4,6 @@ The SDK submits, resubmits and classifies the answers (:mod:`mbi.sdk.sending.sub
 no keys here, so it never signs again.
 """
 
-from __future__ import annotations
-
 import contextlib
 import time
 from http import HTTPStatus

@@ -4,8 +4,6 @@ A batch is one attempt at one node. It has no deadline and is never repeated: ea
 itself what follows (:mod:`mbi.sdk.sending.delivery`).
 """
 
-from __future__ import annotations
-
 import math
 import time
 from typing import Final
@@ -131,7 +129,7 @@ class Batch:
                     continue
                 try:
                     parcel.context.run(submission.sign, until_ms)
-                except (KeyboardInterrupt, SystemExit):
+                except KeyboardInterrupt, SystemExit:
                     raise
                 except BaseException as error:  # A signer can even raise asyncio's cancellation.
                     parcel.error = error

@@ -4,8 +4,6 @@ Both clients and the ``mbi`` command run this loop. They differ only in how they
 ``Attempt``: alone, or in a batch that other calls share (:mod:`mbi.sdk.sending.merging`).
 """
 
-from __future__ import annotations
-
 import time
 from contextlib import suppress
 from http import HTTPStatus

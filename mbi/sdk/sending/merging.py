@@ -8,8 +8,6 @@ A request is signed only when there is room for it, so that it does not expire i
 a queue counts against a call's timeout only while no call makes progress.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import OrderedDict, deque

@@ -1,7 +1,5 @@
 """The requests that one call is sending, with the deadline and the retries that it owns."""
 
-from __future__ import annotations
-
 import contextvars
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Posts a batch once, and gives each call the answers about its own transactions."""
 
-from __future__ import annotations
-
 import time
 from http import HTTPStatus
 from typing import Final

@@ -1,7 +1,5 @@
 """Counts what a client's concurrent calls have pending, so that no more is signed than fits."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from ledger.values import Address

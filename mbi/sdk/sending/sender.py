@@ -1,7 +1,5 @@
 """The calls that send requests: they check them, have them delivered, and report the results."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
@@ -80,7 +78,7 @@ class Sender:
         try:
             submission = yield from self._submission((), Request(idempotency_key=idempotency_key))
             return (yield from _complete(self._pool, submission))
-        except (UsageError, IdempotencyConflict):
+        except UsageError, IdempotencyConflict:
             raise
         except Exception as error:
             # Other errors would say that nothing happened, and so invite a refund.

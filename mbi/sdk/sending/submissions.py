@@ -16,8 +16,6 @@ rules make retries safe (ADR 0042):
    (:mod:`mbi.sdk.simulation`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import Enum, auto
 from typing import NoReturn

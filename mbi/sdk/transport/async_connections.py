@@ -1,7 +1,5 @@
 """The HTTP requests of the asyncio client, which are sent with aiohttp."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import ssl
@@ -157,7 +155,7 @@ class _Stream:
     async def read(self) -> bytes | None:
         try:
             return await self._response.content.readany()
-        except (aiohttp.ClientError, OSError):
+        except aiohttp.ClientError, OSError:
             return None
 
     def close(self) -> None:

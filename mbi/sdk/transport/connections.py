@@ -5,8 +5,6 @@ because only the client's ``NodePool`` knows which request may be repeated, and 
 the asyncio client, this one ignores the variables ``HTTP_PROXY``, ``HTTPS_PROXY`` and ``NO_PROXY``.
 """
 
-from __future__ import annotations
-
 import os
 import queue
 import ssl

@@ -1,7 +1,5 @@
 """One HTTP request to one node, and what its response or its failure means."""
 
-from __future__ import annotations
-
 import re
 import ssl
 from collections.abc import Sequence
@@ -241,5 +239,5 @@ def integer_header(response: Response, name: str) -> int:
 def _parse_json(body: bytes) -> Any:
     try:
         return msgspec.json.decode(body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None

@@ -10,8 +10,6 @@ has seen as ``min_height``, and a node responds only when it has reached that he
 reads its own writes, even behind a load balancer.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable, Mapping, Sequence

@@ -4,8 +4,6 @@ A proxy refuses a large body with the status 413, and some firewalls do so with 
 halves the refused request, until only an item that is refused alone fails.
 """
 
-from __future__ import annotations
-
 import time
 from typing import Final
 

@@ -5,8 +5,6 @@ headers of a node's response. Only the document itself therefore shows who has a
 that caches can also repeat a node's answer to another request, so an answer must name its subject.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from http import HTTPStatus

@@ -3,8 +3,6 @@
 Calls can share an attempt, but each has its own :class:`Retries`.
 """
 
-from __future__ import annotations
-
 import math
 import secrets
 import time

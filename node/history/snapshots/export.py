@@ -5,8 +5,6 @@ The node keeps executing and pruning blocks meanwhile. The snapshot is therefore
 describes the file and its frames.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterator
 from itertools import islice
 from typing import Final
@@ -80,7 +78,7 @@ class Export:
         """
         return self._prover.key_proof(self._captured_record)
 
-    def parts(self, proof: bytes) -> Generator[bytes, None, None]:
+    def parts(self, proof: bytes) -> Generator[bytes]:
         """Yield the snapshot file in parts, each of which takes a bounded time to read."""
         yield SNAPSHOT_TAG + frame(proof) + frame(encode(self._first_height))
         for height in self._boundary_heights:

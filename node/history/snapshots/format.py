@@ -14,8 +14,6 @@ frame is a four-byte length followed by one msgpack value.
 5. The remaining frames are lists of the used idempotency keys, in the order of their log.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Final, Protocol
 
 import msgspec

@@ -18,8 +18,6 @@ A turn is measured in elapsed time and not in CPU time, because a request also b
 while it waits for the disk, or for a CPU on an overloaded machine.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import types

@@ -4,8 +4,6 @@ A client is an IPv4 address or an IPv6 /64, because one subscriber usually contr
 Behind a trusted reverse proxy, the address comes from the ``X-Forwarded-For`` header.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Sequence

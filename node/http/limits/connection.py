@@ -10,8 +10,6 @@ A *turn* is a short piece of work that the scheduler in ``node.http.limits.budge
 to do, and a *job* is a sequence of such turns.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from operator import attrgetter

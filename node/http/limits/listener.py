@@ -7,8 +7,6 @@ short, and holds the accepted sockets in a queue of its own, in which clients ta
 Connections from the trusted clients in the node's configuration skip that queue.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections import deque
@@ -90,7 +88,7 @@ class Listener:
         for _ in range(ACCEPTS_MAX):
             try:
                 connection, (host, *_) = listening.accept()
-            except (BlockingIOError, ConnectionAbortedError):
+            except BlockingIOError, ConnectionAbortedError:
                 break
             except OSError:
                 # The socket stays readable, so retrying without a pause would be a busy loop.

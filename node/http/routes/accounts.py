@@ -15,8 +15,6 @@ A page's cursor contains a *position*, after which the next page starts. A route
 The loops call ``asyncio.sleep(0)`` to let other tasks run between reads of the database.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Iterator

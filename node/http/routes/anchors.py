@@ -4,8 +4,6 @@ An *anchor* is a hash that an account has recorded under a *reference*, which is
 account chooses and can use only once.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from typing import Annotated
 

@@ -6,8 +6,6 @@ are adjacent in the list of assets. One register can have millions of titles. A 
 list the assets without any titles, or list only the titles of one register.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final, Literal
 

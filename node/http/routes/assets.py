@@ -4,8 +4,6 @@ A *title* represents a unique item, such as a plot of land, and is owned in shar
 an asset, so these routes serve titles too. The holders of a title are its owners.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The route that answers whether a document is genuine and still valid (protocol section 4.10)."""
 
-from __future__ import annotations
-
 from itertools import islice
 
 from ledger.instruments.attestations import Attestation, AttestationStatus

@@ -8,8 +8,6 @@ A node may prune (delete) its old blocks. ``node.chain.first_height`` is the fir
 retains, and ``node.progress.height`` is the latest block that it has executed and stored.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The route that moves the clock of a local network, so that tests need not wait for an expiry."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from contextlib import suppress

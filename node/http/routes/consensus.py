@@ -5,8 +5,6 @@ group of validators as a *mask*: an integer in which bit ``i`` stands for the va
 ``i``. ``Voters.connected``, ``Voters.voting`` and ``Voters.missing`` are such masks.
 """
 
-from __future__ import annotations
-
 from ledger.records import Parameters
 from ledger.validators import Chamber, Validator, Vote
 from ledger.values import PublicKey

@@ -21,8 +21,6 @@ If the history index lists a stream's topics, the stream catches up by encoding 
 transactions, each as a slice of its own.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Callable, Iterator

@@ -5,8 +5,6 @@ Its ``<base>`` element holds the relative path to the home page, and all other U
 that. The explorer therefore works under any sub-path of a reverse proxy, without configuration.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path, PurePosixPath
 from typing import Annotated, Final

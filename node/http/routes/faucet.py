@@ -1,7 +1,5 @@
 """Routes for the faucet and the test accounts. They return 404 except on development networks."""
 
-from __future__ import annotations
-
 import secrets
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The routes that look up idempotency keys (protocol section 2.8)."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Annotated, Final
 

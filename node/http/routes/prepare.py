@@ -3,8 +3,6 @@
 A client that uses it needs only JSON and Ed25519, and no code for the binary transaction format.
 """
 
-from __future__ import annotations
-
 import secrets
 from functools import cache
 from typing import Annotated, Final

@@ -1,7 +1,5 @@
 """Routes for proof files, which are verified offline against the genesis (protocol section 10)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Annotated, Literal

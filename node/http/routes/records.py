@@ -1,7 +1,5 @@
 """Routes that list the records of the state, and the route for a single organisation."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import Any

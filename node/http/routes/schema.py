@@ -3,8 +3,6 @@
 The first two are files in ``node/http``, which ``python -m tools.generate`` writes.
 """
 
-from __future__ import annotations
-
 from importlib.resources import files
 
 from aiohttp import web

@@ -4,8 +4,6 @@ There is no search index. Accounts, transactions, settlements and assets are fou
 their id, which is a range scan in the database. Only small collections are scanned by name.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """Routes for settlements and court orders. The ledger stores a court order as a settlement."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final, Literal
 

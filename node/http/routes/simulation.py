@@ -1,7 +1,5 @@
 """The route that shows what a transaction would do, before anyone has signed it."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, Final
 

@@ -8,8 +8,6 @@ The *export*, which reads and sends the file, runs on the same event loop as con
 works in short slices of time, and pauses after each.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import ExitStack, closing

@@ -6,8 +6,6 @@ A statement has one line per *movement*, which is one debit or credit of an avai
 transaction's receipt, so a line can be read without adding up the lines before it (ADR 0041).
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator, Iterable

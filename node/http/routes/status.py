@@ -1,7 +1,5 @@
 """Routes that describe this node, for operators and monitoring systems."""
 
-from __future__ import annotations
-
 import asyncio
 from importlib import metadata
 from pathlib import Path

@@ -8,8 +8,6 @@ executed. It then reports the code ``pruned``, and not a rejection. Likewise, a 
 be out of date reports ``not_ready`` in place of a rejection that catching up could reverse.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from contextlib import suppress

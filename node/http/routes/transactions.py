@@ -1,7 +1,5 @@
 """Routes that get a transaction by its id, or list final or pending transactions."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Final, Literal

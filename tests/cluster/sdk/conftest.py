@@ -1,7 +1,5 @@
 """One network for the SDK's tests, and a way to run a test with both kinds of client."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import secrets

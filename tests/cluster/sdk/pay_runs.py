@@ -1,7 +1,5 @@
 """A list of payments and its command line, for the tests of ``mbi tx send-many``."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Sequence
 from dataclasses import dataclass, field

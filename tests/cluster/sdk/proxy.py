@@ -1,7 +1,5 @@
 """A reverse proxy in front of a real node, which a test can make lose or change messages."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import threading

@@ -1,7 +1,5 @@
 """``mbi audit proof --account --asset``, and what ``mbi audit check`` says about its proofs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

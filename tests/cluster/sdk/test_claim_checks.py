@@ -1,7 +1,5 @@
 """Each way to preview, sign or send a claim agrees with what the ledger then does."""
 
-from __future__ import annotations
-
 import json
 import secrets
 import shutil

@@ -1,7 +1,5 @@
 """What a command that submits says, returns and pays, for each thing that can happen on the way."""
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import dataclass, replace

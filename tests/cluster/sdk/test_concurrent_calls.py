@@ -1,7 +1,5 @@
 """Hundreds of tasks pay through one client while responses are lost and the node restarts."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 

@@ -1,7 +1,5 @@
 """A ``Devnet`` shows the log of a crashed node, which it is about to delete."""
 
-from __future__ import annotations
-
 import signal
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Officers with separate key folders approve a run, and each signs only what he has seen."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

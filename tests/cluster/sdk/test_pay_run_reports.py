@@ -1,7 +1,5 @@
 """The dry run of ``mbi tx send-many``, and the sheet that ``--csv`` writes."""
 
-from __future__ import annotations
-
 import csv
 from pathlib import Path
 from typing import Any

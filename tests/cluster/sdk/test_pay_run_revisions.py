@@ -1,7 +1,5 @@
 """A correction of a pay run replaces its list, and can never replace an address that was paid."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -4,8 +4,6 @@ The commands run in this process, against a real node. One command interrupts an
 point, such as its question, so that a seed replays exactly. ``CORRECTION_SEEDS=100`` tries more.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import re

@@ -1,7 +1,5 @@
 """``mbi tx send-many`` pays each address once in a run, and reports every line."""
 
-from __future__ import annotations
-
 from itertools import cycle
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A key that was added to an existing account needs ``--sender``, and the commands say so."""
 
-from __future__ import annotations
-
 import pytest
 
 from mbi import Key

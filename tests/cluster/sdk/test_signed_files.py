@@ -1,7 +1,5 @@
 """The forms of a signed transaction that the commands and the SDK read."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -3,8 +3,6 @@
 The exit code is 1 if any exploration has an unexpected result.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

@@ -1,7 +1,5 @@
 """The list of explorations, and the result that is expected of each."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import NamedTuple

@@ -6,8 +6,6 @@ can therefore be reordered by view, and a view affects later views only through 
 ``interleavings`` checks this argument by exploring individual votes in every order.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import cache

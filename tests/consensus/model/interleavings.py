@@ -5,8 +5,6 @@ does neither: a state is the set of all votes cast so far. For small parameters,
 reach the same outcomes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cache
 from itertools import product

@@ -6,8 +6,6 @@ that all honest messages are delivered. The honest validators are then all in th
 is the first view without a known certificate.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cache
 from itertools import chain, combinations

@@ -1,7 +1,5 @@
 """The safety properties of every state, the outcomes that must be reachable, and accountability."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from itertools import product

@@ -4,8 +4,6 @@ This module deliberately does not use ``consensus/``, because the model checks t
 its implementation. Each rule is a field of :class:`Rules`, so that it can be switched off.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum

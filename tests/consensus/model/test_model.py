@@ -1,7 +1,5 @@
 """Runs the fast subset of the model checker, and compares its quorum rule with production."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.validators import Chamber, ValidatorSet

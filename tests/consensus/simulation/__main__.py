@@ -9,8 +9,6 @@ Run ``python -m tests.consensus.simulation`` with these options::
 The exit code is 1 if a seed fails or a mutant is not detected.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import json

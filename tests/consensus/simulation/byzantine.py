@@ -5,8 +5,6 @@ The actors here tamper with the messages that a correct engine sends. Those in
 actor, because faults on honest nodes cover those cases.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from enum import Enum

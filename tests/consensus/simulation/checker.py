@@ -31,8 +31,6 @@ I10 is also checked by the ``Fetcher`` (fetches) and the ``Timeline`` (events). 
 FOLLOW and JOIN are checked in the phases of :mod:`tests.consensus.simulation.simulation`.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from contextlib import suppress
 from enum import Enum

@@ -5,8 +5,6 @@ without threads and sockets. Only the disk is simulated. When the validation of 
 transactions from peers, it is suspended on :class:`MissingTransactions` until they are fetched.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Generator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext

@@ -5,8 +5,6 @@ and repairs the *core*, the nodes that must then make progress: it reconnects an
 gives them good clocks and disks. Validators outside the core stay crashed, isolated or faulty.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -4,8 +4,6 @@ A forgery takes a valid draft and breaks exactly one rule, so that a validator t
 corresponding check is detected. The rule numbers are those of ``docs/protocol.md``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 

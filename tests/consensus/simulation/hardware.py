@@ -4,8 +4,6 @@ These classes can lose, delay and corrupt data. :mod:`tests.consensus.simulation
 when they do.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right, insort
 from collections import Counter, deque
 from collections.abc import Callable, Collection, Iterator

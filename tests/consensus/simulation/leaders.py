@@ -5,8 +5,6 @@ send messages, but their views fail or take long. They run the real engine and s
 honest validator would not sign, so the checker holds them to all its invariants.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

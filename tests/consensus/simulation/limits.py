@@ -4,8 +4,6 @@ The limits shrink together, and ``tests/unit/test_limits.py`` checks that their 
 hold. A limit is replaced in every production module that imports it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Final

@@ -1,7 +1,5 @@
 """The checks that a healed network makes progress, and their deadlines."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

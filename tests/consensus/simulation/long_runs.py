@@ -4,8 +4,6 @@ The network has healed, the limits are small (:mod:`tests.consensus.simulation.l
 goes on throughout. After each episode, every core node must follow the chain again (FOLLOW).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

@@ -6,8 +6,6 @@ run should then violate, and the number of seeds that this may take. If other sa
 bug in random runs, the mutant names a scenario that detects it instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import nullcontext
 from dataclasses import dataclass, replace

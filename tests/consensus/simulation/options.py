@@ -8,8 +8,6 @@ Validators are named by chamber and number: ``g0`` is the first government valid
 the second commercial validator.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass, replace
 from random import Random

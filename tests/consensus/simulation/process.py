@@ -6,8 +6,6 @@ engine's effects into events on the virtual timeline. The driver specifies which
 before a turn's effects are performed, and a process can crash between any two effects.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Coroutine, Hashable, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ A :class:`Puppet` can sign any vote or proposal. All puppets of a run share thei
 :class:`Conspiracy`, and derive the current view from the certificates in it.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from random import Random

@@ -12,8 +12,6 @@
 6. Joining: a new node must catch up from one core node.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from contextlib import nullcontext

@@ -1,7 +1,5 @@
 """Scenarios about the time gap (V2), the runs that a node stores, and observers in a line."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from functools import partial

@@ -3,8 +3,6 @@
 All times are virtual, so the results do not depend on the speed of the machine.
 """
 
-from __future__ import annotations
-
 from functools import cache
 
 import pytest

@@ -1,7 +1,5 @@
 """Scenarios in which a node loses its disk shortly before or after it becomes a validator (EP8)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from consensus.rules import is_boundary

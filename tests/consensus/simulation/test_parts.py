@@ -1,7 +1,5 @@
 """Tests of the simulator's own components, since a bug in them could mask bugs in the node."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

@@ -1,7 +1,5 @@
 """Scripted scenarios for situations that random seeds produce too rarely."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from functools import partial
 from itertools import permutations

@@ -1,7 +1,5 @@
 """Runs the simulator over many seeds, and tests its determinism, mutants and command line."""
 
-from __future__ import annotations
-
 import json
 import multiprocessing
 import os

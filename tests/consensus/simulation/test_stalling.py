@@ -1,7 +1,5 @@
 """Scenarios in which stallers attack a longer or larger network than random seeds produce."""
 
-from __future__ import annotations
-
 import dataclasses
 from unittest.mock import patch
 

@@ -5,8 +5,6 @@ submit. Decoding and verifying a transaction gives the same result on every node
 cached for the whole run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from functools import cache
 from hashlib import blake2b, sha256

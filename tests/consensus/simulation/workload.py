@@ -1,7 +1,5 @@
 """The simulated users: clients that send transfers, and validators that change the network."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 

@@ -5,8 +5,6 @@ that boot and crash nodes. :mod:`tests.consensus.simulation.faults` decides when
 happen, and :mod:`tests.consensus.simulation.simulation` drives the phases of a run.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from functools import cache

@@ -21,8 +21,6 @@ A block's name is a letter followed by its view:
 * `b2 on b1` names the parent. The default parent is the base block of the epoch.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable
 from string import ascii_uppercase

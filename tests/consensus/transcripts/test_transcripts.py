@@ -3,8 +3,6 @@
 Set UPDATE_TRANSCRIPTS=1 to rewrite the files with the actual effects, and then review the diff.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -4,8 +4,6 @@ If the range contains a single scenario, it is also checked for liveness after t
 The exit code is 1 if an invariant is violated.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

@@ -1,7 +1,5 @@
 """Runs ranges of scenarios. Consecutive scenarios share their history, which is run only once."""
 
-from __future__ import annotations
-
 import gc
 from collections import Counter
 from collections.abc import Iterator, Sequence

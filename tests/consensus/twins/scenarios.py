@@ -8,8 +8,6 @@ last rounds of one history. The numbering then moves to the next network configu
 a distant history, so that any range of numbers is a varied sample.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from functools import cache
 from itertools import accumulate

@@ -1,7 +1,5 @@
 """A sample of Twins scenarios passes, broken engines fail, and the harness itself is correct."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 import pytest

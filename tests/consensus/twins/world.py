@@ -4,8 +4,6 @@ The replicas are used through their public interface, with two exceptions: the s
 leader order, and a twin does not halt when it sees the other twin's vote in a certificate.
 """
 
-from __future__ import annotations
-
 import pickle
 from collections import deque
 from collections.abc import Collection, Sequence

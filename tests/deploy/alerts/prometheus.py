@@ -1,7 +1,5 @@
 """Runs a real Prometheus with the shipped configuration against a cluster."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The dashboard's queries give the right values in `promtool`. Run `make alert-test`."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

@@ -3,8 +3,6 @@
 The rules are used with their real delays, so these tests mostly wait. Run `make alert-drill`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import subprocess

@@ -4,8 +4,6 @@ Docker is driven through its command line, as a user would drive it. The observe
 its published HTTP port, and the validators from inside their containers.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
@@ -74,7 +72,7 @@ def succeeds(*words: str) -> bool:
             ).returncode
             == 0
         )
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return False
 
 

@@ -1,7 +1,5 @@
 """Fixtures that share one Compose network. Without Docker the tests fail with a reason."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Generator, Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """The hardening that the compose file declares is in effect in the running containers."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import errno

@@ -1,7 +1,5 @@
 """A Compose network of named members."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

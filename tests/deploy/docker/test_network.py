@@ -1,7 +1,5 @@
 """The Compose network: health checks, version changes, and data that outlives containers."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from functools import partial
 from typing import Final

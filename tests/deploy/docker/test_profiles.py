@@ -1,7 +1,5 @@
 """The optional Compose profiles: monitoring with a real Prometheus, and the load generator."""
 
-from __future__ import annotations
-
 import json
 import os
 import urllib.parse

@@ -1,7 +1,5 @@
 """Runs the Compose commands of the README and the local network guide in a fresh clone."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

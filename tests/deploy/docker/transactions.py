@@ -1,7 +1,5 @@
 """Helpers that submit a transfer through the published port and look it up on each node."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import mbi

@@ -1,7 +1,5 @@
 """Account keys and validator keys work in a real PKCS#11 token, and every failure is explained."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Adds the state of the pods to the report of a failed test."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from typing import Any
 

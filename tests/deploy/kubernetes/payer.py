@@ -1,7 +1,5 @@
 """Pays bob through the Service until standard input is closed. It runs in a pod of its own."""
 
-from __future__ import annotations
-
 import select
 import sys
 

@@ -1,7 +1,5 @@
 """Drives one release of the chart with ``helm`` and ``kubectl``, as docs/kubernetes.md does."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

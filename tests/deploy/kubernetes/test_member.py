@@ -4,8 +4,6 @@ The outside validators are processes on this machine. The pods must be able to r
 address from which it reaches the cluster's first machine, or else at ``MBI_HOST_ADDRESS``.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """The chart renders valid and confined objects, and explains wrong values. No cluster is needed."""
 
-from __future__ import annotations
-
 import json
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """A trial with seven validators survives the routine operations. The tests share one release."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Rule RS3: the keys of an epoch that has ended cannot make a node with a checkpoint vote."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import pytest

@@ -1,7 +1,5 @@
 """Engine behavior that transcripts cannot express: forged fields, limits, long gaps and cost."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterable
 from typing import Any

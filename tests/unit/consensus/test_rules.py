@@ -1,7 +1,5 @@
 """Edge cases of the rules A1-A3 and V1-V5, the block tree, the leader order and the timeouts."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

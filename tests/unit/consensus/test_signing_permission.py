@@ -1,7 +1,5 @@
 """When the signing guard may vote at all, and when a validator's quarantine ends."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Timeouts grow only on a failing network, and are short only for a few bad leaders."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from random import Random
 

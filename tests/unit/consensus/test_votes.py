@@ -1,7 +1,5 @@
 """The signing guard, vote counting and evidence of double signing (protocol sections 8.3, 8.5)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import product
 from typing import Any

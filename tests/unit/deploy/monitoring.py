@@ -1,7 +1,5 @@
 """Loads the compose file, the alert rules and the Grafana dashboard for tests."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

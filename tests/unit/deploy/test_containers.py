@@ -1,7 +1,5 @@
 """Security properties that must hold for every service of the compose file."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

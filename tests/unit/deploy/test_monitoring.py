@@ -1,7 +1,5 @@
 """The alerts and the dashboard use only exposed metrics, and each alert has a runbook entry."""
 
-from __future__ import annotations
-
 import re
 import sys
 from typing import Any, get_args

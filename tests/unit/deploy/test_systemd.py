@@ -1,7 +1,5 @@
 """The systemd units in ``deploy/systemd``."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """What execution reports besides receipts: new state keys, balances, hashes and defects."""
 
-from __future__ import annotations
-
 from ledger.execution import BlockExecution, execute_genesis
 from ledger.instruments.accounts import SetStatus
 from ledger.records import Account, AccountStatus

@@ -1,7 +1,5 @@
 """The exact limits on a block's body, and the set of used ids that prevents replays."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

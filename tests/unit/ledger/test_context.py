@@ -1,7 +1,5 @@
 """Commit, rollback and the journal of an execution context."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Ed25519 verification according to ZIP 215, key validation, and protection of secrets."""
 
-from __future__ import annotations
-
 import pickle
 import subprocess
 import sys
@@ -38,7 +36,7 @@ def cofactorless_verify(public_key: bytes, message: bytes, signature: bytes) -> 
     """Verify as OpenSSL does, without the cofactor."""
     try:
         Ed25519PublicKey.from_public_bytes(public_key).verify(signature, message)
-    except (InvalidSignature, ValueError):
+    except InvalidSignature, ValueError:
         return False
     return True
 

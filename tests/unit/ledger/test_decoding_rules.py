@@ -1,7 +1,5 @@
 """The order of a transaction's signers, partial signing, and the deferred validation of keys."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from msgspec.structs import replace

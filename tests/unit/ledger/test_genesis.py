@@ -1,7 +1,5 @@
 """Parsing and validation of genesis files, and the chain id."""
 
-from __future__ import annotations
-
 import copy
 import json
 from typing import Any

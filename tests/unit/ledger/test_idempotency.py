@@ -1,7 +1,5 @@
 """What the vectors of idempotency keys cannot show: unstored blocks, simulation and export."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import pytest

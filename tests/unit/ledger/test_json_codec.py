@@ -1,7 +1,5 @@
 """Strict JSON parsing, defaults, and the descriptions that codecs give of their types."""
 
-from __future__ import annotations
-
 import json
 from typing import Annotated, Any
 

@@ -1,7 +1,5 @@
 """Roots, paths and updates of the dense Merkle tree and the history tree."""
 
-from __future__ import annotations
-
 import random
 import tracemalloc
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ The cases come from the execution vectors. ``execution-authority.json`` has a su
 each row of ``tools/generate/chains/authority.py``, and so for every operation.
 """
 
-from __future__ import annotations
-
 import inspect
 import json
 import sys

@@ -1,7 +1,5 @@
 """The shortcut for ordinary payments must agree with the general rules in every situation."""
 
-from __future__ import annotations
-
 from itertools import combinations
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """The registry rejects conflicting declarations and indexes events as they declare."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

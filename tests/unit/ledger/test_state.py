@@ -1,7 +1,5 @@
 """The authenticated state: key order, proofs, caches and blocks that are not stored yet."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from itertools import permutations
 from pathlib import Path
@@ -81,7 +79,7 @@ def test_a_proof_with_a_flipped_bit_is_rejected(chain: Chain) -> None:
         try:
             proof = msgspec.msgpack.decode(bytes(flipped), type=StateProof)
             value = proven_value(chain.state.root, key, proof)
-        except (ProofRejected, msgspec.MsgspecError, ValueError, TypeError):
+        except ProofRejected, msgspec.MsgspecError, ValueError, TypeError:
             continue
         pytest.fail(f"byte {position} changed and {value!r} was proved")
 

@@ -1,7 +1,5 @@
 """The caches of the state are bounded in bytes, and eviction does not change what is read."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger import state as module

@@ -1,7 +1,5 @@
 """Validator sets and the quorum rule (protocol section 8.1)."""
 
-from __future__ import annotations
-
 from itertools import combinations
 
 import pytest

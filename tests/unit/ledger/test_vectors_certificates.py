@@ -1,7 +1,5 @@
 """Checks the committed vectors for quorums, leaders, votes and certificates."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """Replays the committed chains and their candidate blocks through the audit's validation."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

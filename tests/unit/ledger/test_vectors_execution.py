@@ -1,7 +1,5 @@
 """Replays the committed execution vectors, as another implementation would."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The node accepts and rejects the variants of the committed genesis as published."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The standalone checker gives the verdict of each proof vector. See also ``tests/web``."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import pytest

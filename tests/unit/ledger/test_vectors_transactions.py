@@ -1,7 +1,5 @@
 """The decoders give the published results for the committed vectors of transactions."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Weights grow with the work that a transaction causes, up to a limit (protocol section 2.7)."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

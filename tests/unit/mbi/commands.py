@@ -1,7 +1,5 @@
 """Helpers that run the ``mbi`` command inside the test process."""
 
-from __future__ import annotations
-
 import io
 import json
 import shlex

@@ -1,7 +1,5 @@
 """Fixtures for command tests: a fake node, a key directory, and a chain to restore."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A small HTTP server that imitates a node's API, for testing the client and the commands."""
 
-from __future__ import annotations
-
 import json
 import threading
 import time

@@ -1,7 +1,5 @@
 """A model of a node that takes payments, behind a proxy whose faults a seed chooses."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

@@ -1,7 +1,5 @@
 """Lets a test decide a race between two commands that update the same file."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 from collections.abc import Iterator

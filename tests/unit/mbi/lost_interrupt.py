@@ -1,7 +1,5 @@
 """Runs a command whose Ctrl-C arrives in a destructor, where Python discards the exception."""
 
-from __future__ import annotations
-
 import shlex
 import signal
 import subprocess

@@ -14,8 +14,6 @@ No batch is empty, apart from the probe that follows a failed batch.
 ``--trace`` prints its HTTP requests and results.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import random

@@ -1,7 +1,5 @@
 """Nodes that answer from a script in virtual time, so that a test can assert exact timings."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import inspect

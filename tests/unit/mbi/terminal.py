@@ -1,7 +1,5 @@
 """Runs commands in a real terminal, and shows when they take their turns."""
 
-from __future__ import annotations
-
 import os
 import select
 import shlex

@@ -1,7 +1,5 @@
 """When a lone call signs, tries again and gives up. The tests run in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The commands name an actor, and call a record valid, only as far as the ledger proves it."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -1,7 +1,5 @@
 """``mbi bench compare``, on variations of a result that release 0.3.0 has written."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

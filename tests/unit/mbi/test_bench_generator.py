@@ -1,7 +1,5 @@
 """The benchmark's load generator on nodes that fail, hang or are slow."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math

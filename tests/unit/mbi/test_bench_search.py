@@ -1,7 +1,5 @@
 """The benchmark's search for the knee, on models of networks."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from random import Random

@@ -4,8 +4,6 @@ All test files are derived from ``docs/vectors/proofs.json``, whose proofs span 
 changes. Forgeries that malicious validators could produce are signed with the validators' keys.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

@@ -1,7 +1,5 @@
 """How the commands report failures of the connection to a node, tested against a fake node."""
 
-from __future__ import annotations
-
 import json
 import socket
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Closing a client ends its streams of events, wherever they wait, and no other call."""
 
-from __future__ import annotations
-
 import asyncio
 import multiprocessing
 import threading

@@ -1,7 +1,5 @@
 """``mbi localnet compose``. The tests in ``tests/deploy/docker`` run its output."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Previews, confirmation, and output that an author or a node cannot use to deceive the user."""
 
-from __future__ import annotations
-
 import json
 import os
 import resource

@@ -1,7 +1,5 @@
 """What the SDK's clients do with their HTTP connections, tested against small servers."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """An audit or an export never writes outside the database's directory."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from contextlib import closing

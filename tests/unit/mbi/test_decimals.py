@@ -1,7 +1,5 @@
 """A node cannot inflate an amount by claiming more decimals than an asset has."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A file that a command reports as written survives a power cut."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

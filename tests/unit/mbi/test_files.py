@@ -1,7 +1,5 @@
 """Files that are too large, that an editor has saved in its own way, or that hold a secret."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Iterator

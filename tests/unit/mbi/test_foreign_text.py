@@ -1,7 +1,5 @@
 """Text that a node or a member chose cannot imitate rows, or push a summary off the screen."""
 
-from __future__ import annotations
-
 import io
 import json
 import shlex

@@ -1,7 +1,5 @@
 """``mbi genesis export`` on a large state, on a chain without blocks, and with other validators."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """The description of a genesis, which people read before they agree to it."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Concurrent calls of the asyncio client share requests, and keep their own results."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import json

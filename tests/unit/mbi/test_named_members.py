@@ -1,7 +1,5 @@
 """Local networks whose members the user has named."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

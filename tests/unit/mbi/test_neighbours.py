@@ -1,7 +1,5 @@
 """A call gets the same result beside other calls as alone, with any proxy or nodes."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import time

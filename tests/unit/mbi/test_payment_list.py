@@ -1,7 +1,5 @@
 """Lists of payments as people save them: the same payments, or a message that names the line."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 
 import pytest

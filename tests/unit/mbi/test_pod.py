@@ -3,8 +3,6 @@
 The requests to the Kubernetes API are tested on a real cluster, in ``tests/deploy/kubernetes``.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 from datetime import UTC, datetime, timedelta

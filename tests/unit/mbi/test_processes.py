@@ -1,7 +1,5 @@
 """Starting, monitoring and stopping node processes. Small scripts stand in for the nodes."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """How calls share batches and wait for their turn, and what that costs their timeouts."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import weakref

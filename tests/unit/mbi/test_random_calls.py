@@ -1,7 +1,5 @@
 """Concurrent calls keep their properties under seeded faults (``random_calls.py``)."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """``mbi node rejoin`` syncs the genesis, stores checkpoints, and warns of a missing quorum."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from contextlib import closing

@@ -1,7 +1,5 @@
 """A snapshot gives the same database as pruning, and every change to a snapshot is detected."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """An omitted field never lifts a restriction of an asset or a licence."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The SDK presents no part of a history as the whole, and does not replay one by mistake."""
 
-from __future__ import annotations
-
 from itertools import chain, islice, repeat
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the requests that the SDK sends, against a fake node."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from datetime import UTC, datetime, timedelta

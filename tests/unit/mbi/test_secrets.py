@@ -1,7 +1,5 @@
 """No error shows a secret that was given in the wrong place."""
 
-from __future__ import annotations
-
 import shlex
 from base64 import b64encode, urlsafe_b64encode
 from collections.abc import Callable

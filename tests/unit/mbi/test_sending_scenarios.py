@@ -1,7 +1,5 @@
 """Both Python clients run the scenarios that ``tests/web/scenarios.test.js`` runs in JavaScript."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import threading

@@ -1,7 +1,5 @@
 """Commands in a real terminal: Ctrl-C stops a script, and parallel commands ask in turn."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import signal

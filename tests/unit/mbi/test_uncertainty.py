@@ -1,7 +1,5 @@
 """What a command says and returns if it cannot report an outcome. Nothing may invite a repeat."""
 
-from __future__ import annotations
-
 import io
 import os
 import re

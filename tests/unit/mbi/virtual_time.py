@@ -4,8 +4,6 @@ Its connections are socket pairs, which deliver at once. So if no socket is read
 happen before the next timer, and the clock jumps there.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import selectors
@@ -67,7 +65,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         reader, writer = await asyncio.open_unix_connection(sock=sock)
         try:
             await self._handler(reader, writer)
-        except (OSError, asyncio.IncompleteReadError):
+        except OSError, asyncio.IncompleteReadError:
             pass  # The client has hung up.
         finally:
             writer.transport.abort()

@@ -1,7 +1,5 @@
 """A node applies each kind of network change to its components when it executes the change."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """A node gossips transactions, routes the messages of peers, and maintains its peer list."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import Mock, call, create_autospec, patch
 

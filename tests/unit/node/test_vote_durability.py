@@ -1,7 +1,5 @@
 """A node records a vote in its database and in its signer marker before it sends the vote."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Writes valid and deliberately invalid certificates, from the text of protocol section 9.1."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Fixtures that run small networks on the loopback interface, with real sockets and TLS."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import AsyncIterator, Callable
@@ -207,7 +205,7 @@ class RawPeer:
             while (payload := self._parser.next_payload()) is None:
                 try:
                     data = await self.reader.read(65536)
-                except (ConnectionError, ssl.SSLError):
+                except ConnectionError, ssl.SSLError:
                     return None
                 if not data:
                     return None

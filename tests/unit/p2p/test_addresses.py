@@ -1,7 +1,5 @@
 """Parsing and formatting ``host:port``."""
 
-from __future__ import annotations
-
 import pytest
 
 from p2p.addresses import join_host_port, split_host_port

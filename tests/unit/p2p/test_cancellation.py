@@ -4,8 +4,6 @@ The other end is a plain socket that the test drives between two iterations. Its
 already waiting when the next iteration begins, as it is on a node that is busy with a block.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import select

@@ -1,7 +1,5 @@
 """Failed connections and rejected messages leave nothing that holds their buffers."""
 
-from __future__ import annotations
-
 import weakref
 from dataclasses import replace
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """Establishing a connection: TLS, the peer list, timeouts and duplicates."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ssl

@@ -1,7 +1,5 @@
 """Strict decoding of messages, their size limits, and the stability of their encodings."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import suppress

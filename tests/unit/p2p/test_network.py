@@ -1,7 +1,5 @@
 """Nodes on the loopback interface: messages, requests, restarts and changes of the peer list."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The protocol state machine of one connection. ``test_handshake`` covers real sockets."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

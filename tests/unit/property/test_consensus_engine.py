@@ -7,8 +7,6 @@ here, so the engine is allowed to halt. The labels I3, I8 and I10 name invariant
 (see ``tests/consensus/simulation/checker.py``).
 """
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 
@@ -75,7 +73,7 @@ def corrupted(message: ConsensusMessage, seed: int) -> ConsensusMessage:
     """Return the message with one field changed, or unchanged if the result cannot be decoded."""
     try:
         changed = decode_message(encode(distort(message, Random(seed))))
-    except (P2PError, OverflowError):
+    except P2PError, OverflowError:
         return message
     assert isinstance(changed, type(message))
     return changed

@@ -1,7 +1,5 @@
 """Decoders either reject hostile input with their own error type or round-trip it exactly."""
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from typing import Any

@@ -12,8 +12,6 @@ many that the model rejects. ``--hypothesis-show-statistics`` shows in how many 
 succeeded, and failed with each error code.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Every valid transaction survives signing, decoding and a JSON round trip."""
 
-from __future__ import annotations
-
 import json
 import types
 from enum import IntEnum

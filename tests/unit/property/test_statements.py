@@ -5,8 +5,6 @@ titles, failures and transactions with several operations. The routes are called
 blocks are added between the pages of every list.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """The chain store and its indexes return the data that was added, including after a crash."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from contextlib import closing

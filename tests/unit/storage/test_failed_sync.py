@@ -3,8 +3,6 @@
 The tests run the consensus engine on a real LevelDB database and a real signer marker.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

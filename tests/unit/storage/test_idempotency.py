@@ -1,7 +1,5 @@
 """The log of used idempotency keys and its index, and the damage that verifying them finds."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path

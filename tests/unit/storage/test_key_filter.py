@@ -1,7 +1,5 @@
 """The filter of idempotency keys never rules out a used key, and spares most other lookups."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import Counter, deque

@@ -1,7 +1,5 @@
 """The in-memory store, which an audit uses to replay a chain."""
 
-from __future__ import annotations
-
 from random import Random
 
 from storage.kv import HIGHEST_KEY, LOWEST_KEY, MemoryStore

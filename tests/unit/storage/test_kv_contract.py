@@ -1,7 +1,5 @@
 """The contract of KeyValueStore, tested on the in-memory and LevelDB implementations."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from tempfile import mkdtemp

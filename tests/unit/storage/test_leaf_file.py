@@ -1,7 +1,5 @@
 """Damaged records are reported as corruption. A damaged leaf file is not, and is rebuilt."""
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

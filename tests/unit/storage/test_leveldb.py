@@ -1,7 +1,5 @@
 """LevelDBStore with a corrupt, missing, locked or full database."""
 
-from __future__ import annotations
-
 import os
 import resource
 import shutil

@@ -1,7 +1,5 @@
 """The signer marker detects lost votes, and never mistakes a crash for a loss."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

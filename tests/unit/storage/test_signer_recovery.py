@@ -1,7 +1,5 @@
 """The signer marker and the vote store after crashes and damage, and the syncs that they need."""
 
-from __future__ import annotations
-
 import os
 import stat
 from pathlib import Path

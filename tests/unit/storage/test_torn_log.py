@@ -1,7 +1,5 @@
 """A torn last write is cut off when the database is opened, and all other damage is rejected."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The vote store: restoring votes after a restart, the sign floor, and pruning."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus.ports import Persist, Restored, Store

@@ -1,7 +1,5 @@
 """Compares the clients on a range of seeds, and prints the seeds on which they differ."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 

@@ -1,7 +1,5 @@
 """Makes a script's call with each client, through its public interface."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """A node, and a proxy before it, that answer as a script says."""
 
-from __future__ import annotations
-
 import json
 import time
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The call that a seed makes, and the answers that it gets."""
 
-from __future__ import annotations
-
 import json
 import random
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The field ``agencies`` lists an agency only if the rules needed its power."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from ledger.instruments.governance import SetOrganisation

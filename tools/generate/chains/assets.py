@@ -1,7 +1,5 @@
 """Cases for fungible assets (protocol section 4.4): issuers, policies and sandboxes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

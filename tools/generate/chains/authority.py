@@ -1,7 +1,5 @@
 """Cases for authorization (protocol section 3.3): the signatures that each operation needs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

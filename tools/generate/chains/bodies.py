@@ -1,7 +1,5 @@
 """Candidates for the rules of a block's body (protocol section 5.2)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import astuple, replace

@@ -4,8 +4,6 @@ Only the last case schedules a change, because the next block would have to be a
 ``network`` has the other successful changes of the validators and the parameters.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The rules of an asset that apply when a settlement locks it and delivers it."""
 
-from __future__ import annotations
-
 from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Charges and caveats: adding and removing them, and the consent that they require."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from msgspec.structs import replace

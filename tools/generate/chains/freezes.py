@@ -1,7 +1,5 @@
 """Orders about a whole account: freezes and recoveries."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Candidates for the header rules V1 to V5 (protocol section 8.7)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

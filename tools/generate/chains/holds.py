@@ -1,7 +1,5 @@
 """Hold orders: placing, confirming and lifting them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Cases for idempotency keys. ``blocks.json`` has several attempts in one block."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

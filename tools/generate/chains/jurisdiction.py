@@ -1,7 +1,5 @@
 """The genesis that the cases about titles, settlements and orders share."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 A *candidate* is a valid or invalid child of one of the chain's blocks. It never joins the chain.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Cases for organisations, licences, accounts, anchors and attestations."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

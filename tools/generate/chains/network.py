@@ -1,7 +1,5 @@
 """A chain whose validators and parameters change, with deferred execution and skipped views."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

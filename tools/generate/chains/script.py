@@ -1,7 +1,5 @@
 """Executes cases on a chain, one transaction per block, and records the vector of each block."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

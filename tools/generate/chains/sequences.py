@@ -1,7 +1,5 @@
 """Cases for transactions with several operations: the state that each reads, and atomicity."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Settlements: proposing, affirming and cancelling them."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Titles: registering and burning them, and the authority of their registrar."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from msgspec.structs import replace

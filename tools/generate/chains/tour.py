@@ -1,7 +1,5 @@
 """The first chain for an implementer: every operation succeeds, and every receipt code occurs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

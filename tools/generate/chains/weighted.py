@@ -1,7 +1,5 @@
 """A genesis in which the main accounts have keys below, at and above its transfer threshold."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from ledger.genesis import Genesis, records_by_key

@@ -1,7 +1,5 @@
 """Reads the anchors of a run, each of which records the hash of one revision of its list."""
 
-from __future__ import annotations
-
 from mbi.cli.tx.pay_run.run import REVISION_MAX, Anchor, anchor_reference
 from mbi.errors import Unreachable
 from mbi.sdk import queries

@@ -4,8 +4,6 @@ Every officer builds each transaction from his own list and options. An approval
 signers, the expiry, the nonces and the earlier signatures, which fit only the same transactions.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Sequence
 from pathlib import Path

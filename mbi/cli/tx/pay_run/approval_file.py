@@ -4,8 +4,6 @@ The file has no operations, amounts or memos. Each officer supplies those himsel
 cannot make him sign anything that he has not seen. All binary values are in hex.
 """
 
-from __future__ import annotations
-
 from codecs import BOM_UTF8
 from pathlib import Path
 from typing import Annotated, Final, Literal

@@ -1,7 +1,5 @@
 """Reads the state of a run from the ledger, and refuses a run that cannot be paid."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ Such a column can contradict the payments: it may name another currency, or mark
 The words of its heading, in English or Malay, say what a column is about.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """``mbi tx send-many``: shows a list of payments, pays it once, and reports every line."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, BinaryIO
 

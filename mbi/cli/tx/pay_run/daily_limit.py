@@ -1,7 +1,5 @@
 """Compares the sum of a run with the daily limit of its asset (protocol section 4.4)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from ledger.instruments.assets import Transfer

@@ -1,7 +1,5 @@
 """The steps of ``mbi tx send-many``, once its list is read and its keys are open."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """The steps of the command for a sender whose keys are on several machines."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The options of ``mbi tx send-many`` that say who signs, and what happens to the signatures."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 

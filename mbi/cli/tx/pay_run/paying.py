@@ -4,8 +4,6 @@ There are two ways to send. With all keys at hand, the SDK signs each transactio
 comes, and again if it expires. With an approval, the transactions are already signed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final

@@ -6,8 +6,6 @@ a spreadsheet does, so a cell with a line break does not advance it. The result 
 and columns that were ignored, so that the user can see them.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 import re

@@ -1,7 +1,5 @@
 """Describes a run to the user who is about to sign it (ADR 0040)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.values import time_text

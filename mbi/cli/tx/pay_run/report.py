@@ -1,7 +1,5 @@
 """Reports the outcome of each line of a run, as text and as JSON, and says what to do next."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final, get_args
 

@@ -8,8 +8,6 @@ option that is left in an old command does no harm, and of two simultaneous corr
 gets its anchor.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from ledger.instruments.anchors import AnchorExists

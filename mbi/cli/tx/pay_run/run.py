@@ -5,8 +5,6 @@ the reference ``run/RUN``, and those of its later *revisions* under ``run/RUN/2`
 command therefore stores nothing.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass

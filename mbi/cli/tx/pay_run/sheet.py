@@ -1,7 +1,5 @@
 """``--csv``: writes the list's own columns with the outcome of each line, for a finance office."""
 
-from __future__ import annotations
-
 import csv
 import io
 import os

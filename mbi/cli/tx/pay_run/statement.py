@@ -4,8 +4,6 @@ Otherwise a paid person could be paid again at a new address. The ledger stores 
 lists nor the text of used keys, so only the sender's statement can name those addresses.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -5,8 +5,6 @@ A word either *forbids* paying, like "suspended" and "paid", or *permits* it, li
 space between them.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

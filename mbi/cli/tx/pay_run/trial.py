@@ -1,7 +1,5 @@
 """``--dry-run``: tries every unpaid line of a run, many in each simulation."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack

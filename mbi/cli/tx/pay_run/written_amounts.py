@@ -1,7 +1,5 @@
 """Reads amounts in the ways in which spreadsheets of different countries write them."""
 
-from __future__ import annotations
-
 import re
 from decimal import Decimal
 from typing import Final

@@ -1,7 +1,5 @@
 """Operations on accounts and assets: their events, required signatures and failures."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Edge cases of asset policies and sandbox licences."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Attesting and revoking documents, including attempts by strangers and by thieves."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Handing over the roles of an asset, and authority that must end together with its basis."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

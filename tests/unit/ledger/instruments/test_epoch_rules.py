@@ -1,7 +1,5 @@
 """Edge cases of validator set changes and of the boundary blocks that put them into force."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

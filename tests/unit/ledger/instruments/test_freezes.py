@@ -1,7 +1,5 @@
 """Freezes, recoveries and holds, against debtors, thieves, a rogue agency and a rogue sponsor."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

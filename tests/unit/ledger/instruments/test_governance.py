@@ -1,7 +1,5 @@
 """Network changes: their effects, the signatures that they need, and invalid changes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A change of a balance keeps the rest of the holding: its daily total and its authorisation."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Edge cases of the orders of agencies: holds, freezes and recoveries."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

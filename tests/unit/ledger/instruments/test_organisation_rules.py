@@ -1,7 +1,5 @@
 """Edge cases of organisations and licences, and the threshold at which an admin must sign."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

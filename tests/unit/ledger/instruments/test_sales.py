@@ -1,7 +1,5 @@
 """Sales of titles in settlements, against a dishonest seller and a dishonest or silent witness."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

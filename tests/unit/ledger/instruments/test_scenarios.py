@@ -4,8 +4,6 @@
 ``tests/unit/property`` runs random operations against an independent model of the rules.
 """
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 import pytest

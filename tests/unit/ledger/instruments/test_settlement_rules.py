@@ -1,7 +1,5 @@
 """Edge cases of settlements: valid terms, the rights of each party, deadlines and events."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Edge cases of titles: registration, charges, caveats, discharge and retirement."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

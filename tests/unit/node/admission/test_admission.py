@@ -1,7 +1,5 @@
 """Admission limits the load, validates cheaply first, and gives every transaction one result."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable

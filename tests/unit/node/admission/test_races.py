@@ -1,7 +1,5 @@
 """A transaction that becomes unfit for any block while it is checked stays out of the mempool."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from unittest.mock import ANY, Mock

@@ -1,7 +1,5 @@
 """A node removes the pending transactions that admission would now reject."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.instruments.accounts import SetKeys

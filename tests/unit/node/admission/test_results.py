@@ -1,7 +1,5 @@
 """The contents of admission results, and the consequences of each result for a peer."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """A transaction is accepted only if every one of its signatures is valid, however it arrives."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from unittest.mock import Mock
 

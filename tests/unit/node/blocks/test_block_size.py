@@ -1,7 +1,5 @@
 """The block size follows the notarization time, and the batching delay the execution time."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import msgspec

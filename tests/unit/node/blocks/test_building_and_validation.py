@@ -1,7 +1,5 @@
 """One node's blocks are valid on other nodes, and blocks that break a rule are invalid."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any

@@ -1,7 +1,5 @@
 """The state that the driver persists with a vote, restores at a start, and updates per block."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from pathlib import Path

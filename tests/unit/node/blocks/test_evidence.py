@@ -1,7 +1,5 @@
 """Evidence of equivocation is verified, stored, and relayed to peers once."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """The executor works in slices, and reports each block only after it is durable."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Iterator

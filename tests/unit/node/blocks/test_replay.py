@@ -1,7 +1,5 @@
 """A block cannot repeat a transaction of an ancestor, whether executed or not (rule V6)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """Edge cases of block validation, and the exact limits that the block builder applies."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import AsyncMock
 

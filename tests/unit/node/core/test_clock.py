@@ -1,7 +1,5 @@
 """CPU time is attributed to the innermost stage, and a movable clock only moves forward."""
 
-from __future__ import annotations
-
 import time
 from contextlib import suppress
 from pathlib import Path

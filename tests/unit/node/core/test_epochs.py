@@ -1,7 +1,5 @@
 """A node tracks the current and scheduled validator sets, and the participation of each member."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """The mempool is bounded, is fair between organisations, and records why it drops a transaction."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """The batch histogram is equivalent to the standard Prometheus histogram."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Requests can wait for blocks and transactions, and recent throughput is sampled."""
 
-from __future__ import annotations
-
 import asyncio
 
 from ledger.values import Digest, Height, TimeMs

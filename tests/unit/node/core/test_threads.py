@@ -1,7 +1,5 @@
 """Worker threads write batches in order, and verify urgent signatures ahead of gossip."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import threading

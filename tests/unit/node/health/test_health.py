@@ -1,7 +1,5 @@
 """In every state of a node, all health signals agree with each other and with the facts."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import shutil

@@ -1,7 +1,5 @@
 """Heights and times that peers merely claim cannot make a node not ready."""
 
-from __future__ import annotations
-
 import logging
 from dataclasses import replace
 from unittest.mock import Mock

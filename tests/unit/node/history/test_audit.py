@@ -1,7 +1,5 @@
 """An audit replays a chain and detects every change to its blocks or its stored results."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from contextlib import closing

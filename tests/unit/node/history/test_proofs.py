@@ -1,7 +1,5 @@
 """Proofs of transactions and state keys are valid across changes of the validator set."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

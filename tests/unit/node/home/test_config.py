@@ -1,7 +1,5 @@
 """The configuration is read from a file and the environment, and errors name the invalid key."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -1,7 +1,5 @@
 """A home directory must have matching keys, and its database restores the used ids."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import closing

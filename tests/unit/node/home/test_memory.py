@@ -1,7 +1,5 @@
 """The default size of the state cache follows the memory limits of the process."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import psutil

@@ -1,7 +1,5 @@
 """A single-validator node that runs in a thread and is shared by all tests of the HTTP API."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

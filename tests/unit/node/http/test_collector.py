@@ -1,7 +1,5 @@
 """The metrics page follows the naming rules and reports the margin of the quorum."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

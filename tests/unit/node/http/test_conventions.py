@@ -1,7 +1,5 @@
 """Behaviour that all routes share: ``min_height``, HEAD, chunked bodies, CORS and proxies."""
 
-from __future__ import annotations
-
 import json
 from contextlib import closing
 from http.client import HTTPConnection

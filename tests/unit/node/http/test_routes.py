@@ -1,7 +1,5 @@
 """Every route responds as the OpenAPI document describes, and rejects invalid parameters."""
 
-from __future__ import annotations
-
 import json
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Growth of the memory causes a garbage collection, and nothing else does."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import mmap

@@ -1,7 +1,5 @@
 """Log records are formatted as JSON or as console text."""
 
-from __future__ import annotations
-
 import json
 import logging
 import sys

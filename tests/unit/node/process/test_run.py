@@ -1,7 +1,5 @@
 """The process stops when its parent exits, and stops the HTTP server before the node."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from contextlib import suppress

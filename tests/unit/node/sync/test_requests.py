@@ -1,7 +1,5 @@
 """A peer's requests are served within its CPU budget, on real connections."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A chain fetch does not wait for one peer, and still completes on a slow link."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import cast

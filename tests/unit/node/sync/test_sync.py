@@ -1,7 +1,5 @@
 """Fetched blocks are always verified, and dishonest or slow peers are replaced by others."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 from collections.abc import Callable, Coroutine

@@ -1,7 +1,5 @@
 """A chain that is old enough to be pruned, and the helpers that prune, export and restore it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import closing

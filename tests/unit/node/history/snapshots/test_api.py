@@ -1,7 +1,5 @@
 """A pruned or restored node gives the same response as an archive, or says that it cannot."""
 
-from __future__ import annotations
-
 import copy
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """An insider without keys edits a database. The audit fails, or names the data as unchecked."""
 
-from __future__ import annotations
-
 import json
 import re
 import struct

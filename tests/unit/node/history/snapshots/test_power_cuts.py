@@ -4,8 +4,6 @@ The home is copied after every system call that changed it. ``test_signer_recove
 syncs that make the steps reach the disk in this order.
 """
 
-from __future__ import annotations
-
 import shutil
 import sys
 from collections.abc import Callable
@@ -114,7 +112,7 @@ def start_or_repeat(image: Path, command: str) -> bool:
     """Start the node, or else repeat the command and start it. Return whether it may vote."""
     try:
         return may_vote(image)
-    except (OpenError, HomeError):
+    except OpenError, HomeError:
         mbi(f"node {command} --home {image} --genesis genesis.json")
         return may_vote(image)
 

@@ -1,7 +1,5 @@
 """Pruning deletes exactly the old blocks, survives a crash at any point, and frees disk space."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

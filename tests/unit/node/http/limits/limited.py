@@ -3,8 +3,6 @@
 Every address in 127.0.0.0/8 is local on Linux, so a test can act as many clients.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Iterator

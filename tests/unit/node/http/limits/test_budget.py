@@ -1,7 +1,5 @@
 """The scheduler, driven by a clock that advances only when a test says so."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Coroutine
 from typing import Any

@@ -1,7 +1,5 @@
 """Which client an address or a forwarded request belongs to."""
 
-from __future__ import annotations
-
 import pytest
 
 from node.home.config import HttpConfig

@@ -1,7 +1,5 @@
 """Connection handling: allowed hosts, timeouts, malformed requests and shutdown."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

@@ -1,7 +1,5 @@
 """Failed requests leave no reference cycle. These tests also guard an upgrade of aiohttp."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 import pytest

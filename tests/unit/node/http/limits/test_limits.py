@@ -1,7 +1,5 @@
 """Attacks on the HTTP server over real sockets: floods, full tables, slow readers and proxies."""
 
-from __future__ import annotations
-
 import json
 import select
 import socket

@@ -1,7 +1,5 @@
 """The API names only those who acted, and the same organisations whatever changes later."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Titles do not crowd the assets out of lists and searches."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import pytest

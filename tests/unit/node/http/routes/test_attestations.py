@@ -1,7 +1,5 @@
 """The route and the command that show the attestations of a document."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The API shows the roots after a block, not those of the earlier block that its header names."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

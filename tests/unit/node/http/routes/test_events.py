@@ -1,7 +1,5 @@
 """The event stream: resuming without gaps, heartbeats, limits, and clients that fall behind."""
 
-from __future__ import annotations
-
 import asyncio
 import http.client
 import json

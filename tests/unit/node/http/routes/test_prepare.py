@@ -1,7 +1,5 @@
 """A client with only JSON and Ed25519 can pay, and an idempotency key makes it pay only once."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 from typing import Any
 from urllib.parse import quote

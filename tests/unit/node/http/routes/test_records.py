@@ -1,7 +1,5 @@
 """Balances, holders and search. The different views of the state must agree."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

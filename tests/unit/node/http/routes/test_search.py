@@ -1,7 +1,5 @@
 """A search finds final blocks only, and lets other tasks run while it scans."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """A simulation names the block whose state it used."""
 
-from __future__ import annotations
-
 from unittest.mock import MagicMock
 
 from node.http.routes.simulation import simulate_transaction

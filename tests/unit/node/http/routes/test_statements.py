@@ -1,7 +1,5 @@
 """Statements, past balances and holders over HTTP, on a prepared chain. No list may be cut off."""
 
-from __future__ import annotations
-
 import csv
 import io
 from base64 import urlsafe_b64decode, urlsafe_b64encode

@@ -1,7 +1,5 @@
 """Submitting transactions: valid and invalid request bodies, and the reported outcomes."""
 
-from __future__ import annotations
-
 import json
 import threading
 from functools import partial

@@ -1,7 +1,5 @@
 """Submissions that wait for their outcomes, and the bounds on their responses."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
