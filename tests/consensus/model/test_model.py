@@ -1,22 +1,12 @@
-"""Runs the fast subset of the model checker, and compares its quorum rule with production."""
+"""Tests the model checker's traces and quorum rule. ``test_searches.py`` runs its fast subset."""
 
 import pytest
 
 from ledger.validators import Chamber, ValidatorSet
-from tests.consensus.model.campaign import MUTANTS, jobs
+from tests.consensus.model.campaign import MUTANTS
 from tests.consensus.model.properties import check
 from tests.consensus.model.rules import RULES, Committee, Kind
 from tests.support.engine import validators
-
-FINDINGS = 10 + 2 + 6 + 6 + len(MUTANTS) + 3
-"""The number of explorations in the fast subset. It detects a generator that stops early."""
-
-
-def test_every_exploration_has_the_expected_result() -> None:
-    """Safety, liveness and accountability hold, and each removed rule has a counterexample."""
-    found = list(jobs(full=False))
-    assert [f"{each.name}: {each.problem}\n{each.trace}" for each in found if each.problem] == []
-    assert len(found) == FINDINGS
 
 
 def test_an_expected_counterexample_is_a_readable_trace() -> None:

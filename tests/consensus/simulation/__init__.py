@@ -19,6 +19,7 @@ Modules:
 * ``test_scenarios``, ``test_stalling``, ``test_catching_up`` and ``test_joiners`` script situations
   that random runs rarely reach.
 * ``mutants`` injects known bugs, to confirm that the simulator detects them.
+* ``workers`` has the functions that the command runs in its worker processes.
 
 Some Byzantine validators send only true data, but late, in small pages or without a certificate,
 and the time for which they can delay finality is bounded. About a fifth of the seeds are long runs.

@@ -10,65 +10,29 @@ The exit code is 1 if a seed fails or a mutant is not detected.
 """
 
 import argparse
-import gc
 import json
-import signal
 import sys
 import time
-import traceback
 from collections import Counter
-from concurrent.futures import ProcessPoolExecutor
+from concurrent.futures import Executor, ProcessPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from tests.consensus.simulation.mutants import MUTANTS, Finding, find
+from tests.consensus.simulation.mutants import MUTANTS
 from tests.consensus.simulation.options import expand
 from tests.consensus.simulation.simulation import Result, run
-
-GC_THRESHOLD: Final = 500_000
-"""Number of allocations that triggers garbage collection. Most runs allocate fewer objects."""
+from tests.consensus.simulation.workers import (
+    find_mutant,
+    reduce_garbage_collection,
+    run_with_time_limit,
+)
 
 CHUNK_SEEDS: Final = 8
 """Number of seeds that a worker process receives at a time."""
 
 PROGRESS_SECONDS: Final = 10.0
 """Interval between progress reports."""
-
-SEED_SECONDS_MAX: Final = 60.0
-"""CPU time after which a seed counts as hanging. Most seeds need less than a second."""
-
-
-class Hang(BaseException):
-    """A seed exceeded its time limit.
-
-    It is not an ``Exception``, because the ledger would turn that into a failed receipt.
-    """
-
-
-def _interrupt(*_: object) -> None:
-    raise Hang
-
-
-def reduce_garbage_collection() -> None:
-    """Avoid garbage collection during a run, since most objects live until the run ends."""
-    gc.freeze()
-    gc.set_threshold(GC_THRESHOLD)
-
-
-def run_with_time_limit(seed: int) -> Result:
-    """Run one seed and free its memory. A hanging seed fails with a stack trace."""
-    signal.signal(signal.SIGPROF, _interrupt)
-    signal.setitimer(signal.ITIMER_PROF, SEED_SECONDS_MAX)
-    try:
-        result = run(expand(seed))
-    except Hang:
-        detail = f"exceeded {SEED_SECONDS_MAX:g} s of CPU time\n{traceback.format_exc()}"
-        result = Result(seed, invariant="HANG", detail=detail)
-    finally:
-        signal.setitimer(signal.ITIMER_PROF, 0)
-    gc.collect()
-    return result
 
 
 def explain(result: Result) -> str:
@@ -135,7 +99,7 @@ class CampaignStatistics:
         }
 
 
-def main(argv: list[str] | None = None) -> int:
+def main() -> int:
     """Run the command and return its exit code."""
     formatter = argparse.RawDescriptionHelpFormatter
     parser = argparse.ArgumentParser(
@@ -149,7 +113,7 @@ def main(argv: list[str] | None = None) -> int:
     )
     parser.add_argument("--jobs", type=int, default=1, help="number of worker processes")
     parser.add_argument("--out", type=Path, help="also keep the current summary in this file")
-    arguments = parser.parse_args(argv)
+    arguments = parser.parse_args()
     if arguments.seed is not None:
         result = run(expand(arguments.seed), print if arguments.trace else None)
         print(result if result.invariant is None else explain(result))
@@ -161,7 +125,7 @@ def main(argv: list[str] | None = None) -> int:
         return run_many(range(int(first), int(last)), pool, arguments.out)
 
 
-def run_many(seeds: range, pool: ProcessPoolExecutor, out: Path | None) -> int:
+def run_many(seeds: range, pool: Executor, out: Path | None) -> int:
     """Run a range of seeds with progress reports, and return the exit code."""
     statistics = CampaignStatistics(seeds)
     started = reported = time.monotonic()
@@ -186,12 +150,7 @@ def run_many(seeds: range, pool: ProcessPoolExecutor, out: Path | None) -> int:
     return 1 if statistics.failed else 0
 
 
-def find_mutant(number: int) -> Finding:
-    """Test one mutant. It is passed by index, because its patches cannot be pickled."""
-    return find(MUTANTS[number])
-
-
-def print_mutants(pool: ProcessPoolExecutor) -> int:
+def print_mutants(pool: Executor) -> int:
     """Print a table of the mutants and the check that detected each; return the exit code."""
     print("| mutant | found by | seeds | seed |\n|---|---|---|---|", flush=True)
     missed = 0

@@ -1,13 +1,12 @@
 """Runs the simulator over many seeds, and tests its determinism, mutants and command line."""
 
 import json
-import multiprocessing
 import os
 import subprocess
 import sys
-from concurrent.futures import ProcessPoolExecutor
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
-from functools import cache, partial
+from functools import cache
 from itertools import islice
 from pathlib import Path
 
@@ -16,7 +15,7 @@ import pytest
 from tests.consensus.simulation import __main__ as campaign
 from tests.consensus.simulation.__main__ import explain
 from tests.consensus.simulation.mutants import MUTANTS, Mutant, find
-from tests.consensus.simulation.options import Options, expand
+from tests.consensus.simulation.options import expand
 from tests.consensus.simulation.simulation import Result, run
 
 SEEDS = 200
@@ -144,30 +143,28 @@ def test_there_are_at_least_twenty_mutants_with_unique_names() -> None:
 # --- The command line -----------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(("seeds", "failed"), [("10..13", [11]), ("0..5", [])])
+@pytest.mark.parametrize(("seeds", "failed"), [(range(10, 13), [11]), (range(5), [])])
 def test_command_names_failed_seeds_and_how_to_replay_them(
-    seeds: str,
+    seeds: range,
     failed: list[int],
     tmp_path: Path,
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    def run(options: Options) -> Result:
-        if options.seed == 11:
+    def run_seed(seed: int) -> Result:
+        if seed == 11:
             return Result(11, invariant="I1", detail="two final blocks at height 3", at_ms=1234)
-        return Result(options.seed, virtual_ms=3_600_000, healed_ms=options.seed)
+        return Result(seed, virtual_ms=3_600_000, healed_ms=seed)
 
-    monkeypatch.setattr(campaign, "run", run)
-    # Only forked workers inherit the replaced function, and Python 3.14 does not fork by default.
-    forking_pool = partial(ProcessPoolExecutor, mp_context=multiprocessing.get_context("fork"))
-    monkeypatch.setattr(campaign, "ProcessPoolExecutor", forking_pool)
+    monkeypatch.setattr(campaign, "run_with_time_limit", run_seed)
     out = tmp_path / "summary.json"
-    assert campaign.main(["--seeds", seeds, "--out", str(out)]) == bool(failed)
+    with ThreadPoolExecutor() as pool:
+        assert campaign.run_many(seeds, pool, out) == bool(failed)
     printed = capsys.readouterr()
     summary = json.loads(printed.out)
     assert summary == json.loads(out.read_text())
     assert summary["failed"] == failed
-    assert summary["healing_ms"]["worst_seed"] == int(seeds.partition("..")[2]) - 1
+    assert summary["healing_ms"]["worst_seed"] == seeds[-1]
     for expected in (
         "seed 11 violates I1 at 1234 ms: two final blocks at height 3",
         "loss_percent=",

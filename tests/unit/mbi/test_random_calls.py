@@ -14,7 +14,7 @@ REGRESSION_SEEDS = (81, 112, 186)
 
 @pytest.mark.simulation
 @pytest.mark.parametrize("factory", FACTORIES)
-@pytest.mark.parametrize("seed", [*range(24), *REGRESSION_SEEDS])
+@pytest.mark.parametrize("seed", [*range(1, 24), *REGRESSION_SEEDS])  # test_searches.py runs 0.
 def test_each_call_keeps_its_properties(seed: int, factory: str) -> None:
     assert Run(seed, factory).violations() == []
 
