@@ -1,46 +1,49 @@
 # One image for validators, observers and the `mbi` command; see docker-compose.yml.
 #
-#   docker build -t mbi-node:0.4.0 .
-#   docker build -t mbi-node:0.4.0 --build-arg NATIVE=1 .    with the Rust extension, which verifies signatures faster
+#   docker build -t mbi-node:0.5.0 .
 #
-# For production, pin BASE to a digest (python:3.12-slim-bookworm@sha256:...).
-ARG BASE=python:3.12-slim-bookworm
+# For production, pin both base images to a digest (python:3.14-slim-trixie@sha256:...).
+ARG BASE=python:3.14-slim-trixie
+ARG RUST_BASE=rust:1.100-slim-trixie
 
-# The optional Rust extension halves the cost of signature verification. Its toolchain takes 1.4 GB, so this stage only
-# creates an empty directory unless NATIVE is 1. The condition is inside the stage because Docker's classic builder also
-# runs stages that the image does not use. Debian's cargo-web package provides a recent Rust toolchain.
-FROM ${BASE} AS native
-ARG NATIVE=0
-WORKDIR /src
-COPY requirements-dev.lock ./
-COPY native native
-RUN mkdir /wheels \
-    && case "$NATIVE" in \
-        0) ;; \
-        1) apt-get update -qq \
-            && apt-get install -y -qq --no-install-recommends ca-certificates cargo-web libc6-dev >/dev/null \
-            && sed -n '/^maturin==/,/[^\\]$/p' requirements-dev.lock > maturin.lock \
-            && python3 -m venv /tools \
-            && /tools/bin/pip install --quiet --only-binary :all: --require-hashes --requirement maturin.lock \
-            && /tools/bin/pip wheel --quiet --no-build-isolation --wheel-dir /wheels ./native ;; \
-        *) echo "NATIVE is '$NATIVE'; set it to 1 to build the Rust extension, or to 0" >&2; exit 1 ;; \
-    esac
+FROM ${RUST_BASE} AS rust
 
 FROM ${BASE} AS build
 
+# The compose files of release 0.4.0 and earlier set BASE to an older Python.
+ARG BASE
+RUN python3 -c 'import sys; sys.exit(sys.version_info[:2] != (3, 14))' || { \
+        echo "The image needs Python 3.14, but BASE is $BASE."; \
+        echo "If you set BASE yourself, unset it, or name a copy of python:3.14-slim-trixie."; \
+        echo "If 'mbi localnet compose' wrote your compose file, run the command at the top of that file again in its"; \
+        echo "folder, with this release. Then repeat 'docker compose up -d --build'. The network keeps its chain and keys."; \
+        exit 1; \
+    } >&2
+
+RUN apt-get update -qq \
+    && apt-get install -y -qq --no-install-recommends g++ libleveldb-dev >/dev/null
+COPY --from=rust /usr/local/cargo /usr/local/cargo
+COPY --from=rust /usr/local/rustup /usr/local/rustup
+ENV CARGO_HOME=/usr/local/cargo RUSTUP_HOME=/usr/local/rustup PATH=/tools/bin:/usr/local/cargo/bin:$PATH \
+    MATURIN_PEP517_ARGS=--locked PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_NO_CACHE_DIR=1 PIP_PROGRESS_BAR=off
 WORKDIR /src
-ENV PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_NO_CACHE_DIR=1 PIP_PROGRESS_BAR=off
-RUN python3 -m venv /tools
 
-# The dependencies get their own layer, because they change less often than the code. All of them have wheels. The
-# locked version of setuptools is installed to build this project's own wheel below.
-COPY requirements.lock ./
-RUN sed -n '/^setuptools==/,/[^\\]$/p' requirements.lock > setuptools.lock \
-    && /tools/bin/pip install --quiet --require-hashes --requirement setuptools.lock \
-    && /tools/bin/pip download --quiet --only-binary :all: --require-hashes \
-        --requirement requirements.lock --dest /wheels
+# Every wheel is built with these locked tools and without isolation, so nothing is downloaded without a hash.
+COPY requirements-dev.lock ./
+RUN python3 -m venv /tools \
+    && sed -n '/^setuptools==/,/[^\\]$/p; /^maturin==/,/[^\\]$/p' requirements-dev.lock > tools.lock \
+    && pip install --quiet --only-binary :all: --require-hashes --requirement tools.lock
 
-# The remaining steps download nothing, so only packages from the lock file can be installed.
+# The official plyvel replaces its fork (ADR 0033). It is compiled here, and so is the Ed25519 binding on arm64.
+COPY requirements.lock requirements-plyvel.lock ./
+RUN sed '/^plyvel-next==/,/[^\\]$/d; /^setuptools==/,/[^\\]$/d' requirements.lock > image.lock \
+    && pip wheel --quiet --no-build-isolation --wheel-dir /wheels --require-hashes \
+        --requirement image.lock --requirement requirements-plyvel.lock
+
+COPY native native
+RUN pip wheel --quiet --no-build-isolation --wheel-dir /wheels ./native
+
+# The code comes last, so that changing it repeats no download and no compilation.
 COPY pyproject.toml setup.py README.md LICENSE ./
 COPY ledger ledger
 COPY consensus consensus
@@ -49,12 +52,15 @@ COPY p2p p2p
 COPY mbi mbi
 COPY node node
 COPY clients clients
-COPY --from=native /wheels /wheels
-RUN /tools/bin/pip wheel --quiet --no-index --no-deps --no-build-isolation --wheel-dir /wheels . \
+RUN pip wheel --quiet --no-index --no-deps --no-build-isolation --wheel-dir /wheels . \
     && python3 -m venv --without-pip /opt/mbi \
-    && /tools/bin/pip --python /opt/mbi/bin/python install --quiet --no-index --find-links /wheels /wheels/mbi_*.whl
+    && pip --python /opt/mbi/bin/python install --quiet --no-index --no-deps /wheels/*.whl
 
 FROM ${BASE}
+
+RUN apt-get update -qq \
+    && apt-get install -y -qq --no-install-recommends libleveldb1d >/dev/null \
+    && rm -rf /var/lib/apt/lists/*
 
 # A new volume inherits the owner of its mount point. Create the mount points in advance: one for this node's home, and
 # one for each home that the init service can create (mbi localnet init --containers). The names of named members are
@@ -82,7 +88,7 @@ ARG BASE
 ARG REVISION=unknown
 LABEL org.opencontainers.image.title="mbi-node" \
       org.opencontainers.image.description="Reference node of a permissioned proof-of-authority ledger" \
-      org.opencontainers.image.version="0.4.0" \
+      org.opencontainers.image.version="0.5.0" \
       org.opencontainers.image.revision="${REVISION}" \
       org.opencontainers.image.licenses="Apache-2.0" \
       org.opencontainers.image.base.name="${BASE}"

@@ -13,15 +13,14 @@
 #
 #   MBI_HTTP_PORT, PROMETHEUS_PORT, GRAFANA_PORT    published ports
 #   MBI_IMAGE, PROMETHEUS_IMAGE, GRAFANA_IMAGE      image names
-#   BASE                                            base image of the build
-#   MBI_NATIVE                                      1 builds the Rust extension, which verifies signatures faster
+#   BASE, RUST_BASE                                 base images of the build
 #   MBI_BUILD_NETWORK                               Docker network of the build
 #
 # Use it for development only. Here one service creates all keys, whereas in production each organisation creates its
 # own; see docs/operating/founding.md.
 
 x-hardened: &hardened
-  image: ${MBI_IMAGE:-mbi-node:0.4.0}
+  image: ${MBI_IMAGE:-mbi-node:0.5.0}
   # The init service builds this image. Never pull it, because a third party could publish an image with this name.
   pull_policy: never
   read_only: true
@@ -81,9 +80,8 @@ services:
     build:
       context: .
       network: ${MBI_BUILD_NETWORK:-default}
-      args:
-        BASE: ${BASE:-python:3.12-slim-bookworm}
-        NATIVE: ${MBI_NATIVE:-0}
+      # Each is passed on only if it is set, so the defaults are those of the Dockerfile.
+      args: [BASE, RUST_BASE]
     command: [localnet, init, --dir, /network, --containers, --validators, "4", --observers, "1"]
     # No node runs in this container, so the image's health check does not apply.
     healthcheck: {disable: true}

@@ -19,7 +19,8 @@ from tests.support.genesis import make_economy
 from tests.support.operations import pay
 
 ROOT = Path(__file__).parent.parent
-PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
+PROJECT = PYPROJECT["project"]
 DECLARED = [
     Requirement(line)
     for line in (
@@ -28,7 +29,7 @@ DECLARED = [
     )
 ]
 PIN = re.compile(r"^([a-z0-9-]+)==([^\s;]+)", re.MULTILINE)
-LOCKS = {name: (ROOT / name).read_text() for name in ("requirements.lock", "requirements-dev.lock")}
+LOCKS = {file.name: file.read_text() for file in sorted(ROOT.glob("requirements*.lock"))}
 PINNED = dict(PIN.findall(LOCKS["requirements-dev.lock"]))
 
 VULNERABLE_VERSIONS = {"aiohttp": "3.14.3", "msgpack": "1.2.2", "PyNaCl": "1.6.1"}
@@ -58,28 +59,13 @@ def test_vulnerable_versions_are_excluded(name: str) -> None:
     assert VULNERABLE_VERSIONS[name] not in requirement.specifier
 
 
-@pytest.mark.parametrize(
-    ("python", "platform", "machine", "binding"),
-    [
-        ("3.12", "linux", "x86_64", "plyvel"),
-        ("3.13", "linux", "x86_64", "plyvel-next"),
-        ("3.14", "linux", "x86_64", "plyvel-next"),
-        ("3.12", "linux", "aarch64", "plyvel-next"),
-        ("3.12", "darwin", "x86_64", "plyvel-next"),
-    ],
-)
-def test_each_platform_gets_one_leveldb_binding_and_the_official_one_where_it_has_a_wheel(
-    python: str, platform: str, machine: str, binding: str
-) -> None:
-    environment = {"python_version": python, "sys_platform": platform, "platform_machine": machine}
-    selected = [
-        requirement.name
-        for requirement in DECLARED
-        if requirement.name.startswith("plyvel")
-        and requirement.marker is not None
-        and requirement.marker.evaluate(environment)
-    ]
-    assert selected == [binding]
+def test_official_leveldb_binding_is_only_in_a_lock_that_make_does_not_install() -> None:
+    """It has no wheel, so it would need a compiler."""
+    (requirement,) = map(Requirement, PYPROJECT["dependency-groups"]["plyvel"])
+    ((name, version),) = PIN.findall(LOCKS["requirements-plyvel.lock"])
+    assert name == requirement.name
+    assert version in requirement.specifier
+    assert name not in PINNED
 
 
 def test_lock_of_the_node_has_the_tested_versions_and_no_development_tool() -> None:

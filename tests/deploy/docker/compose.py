@@ -115,7 +115,7 @@ class ComposeNetwork:
         )
 
     def build(self) -> None:
-        """Build the image, honoring the ``MBI_BUILD_NETWORK`` and ``BASE`` variables."""
+        """Build the image, honoring the variables of the compose file."""
         self.compose("build", timeout_s=BUILD_TIMEOUT_S)
 
     def up(self) -> None:

@@ -181,8 +181,8 @@ def test_key_files_in_the_build_context_stay_out_of_the_image(image: None, tmp_p
 def test_image_contains_no_node_data_and_no_compiler(image: None) -> None:
     plain = ("docker", "run", "--rm", "--network", "none", "--entrypoint")
     assert json.loads(run(*plain, "python", IMAGE, "-c", FILES)) == []
-    tools = "import shutil; print([t for t in ('gcc', 'g++', 'cc', 'make') if shutil.which(t)])"
-    assert run(*plain, "python", IMAGE, "-c", tools).strip() == "[]"
+    for tool in ("gcc", "g++", "cc", "make", "cargo"):
+        assert run(*plain, "sh", IMAGE, "-c", f"command -v {tool} || true") == ""
 
 
 def test_image_has_the_private_packages_only_inside_mbi(image: None) -> None:
