@@ -10,7 +10,13 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parent.parent
-RULE_INPUTS = ("Makefile", "requirements.lock", "pyproject.toml", "setup.py")
+RULE_INPUTS = (
+    "Makefile",
+    "requirements.lock",
+    "requirements-dev.lock",
+    "pyproject.toml",
+    "setup.py",
+)
 
 pytestmark = pytest.mark.skipif(shutil.which("make") is None, reason="needs make")
 
@@ -21,7 +27,7 @@ def make(
     """Prepare the environment as ``make dev`` does, but download nothing."""
     python = Path(sys.executable).resolve()  # The project's own path may have a space.
     return subprocess.run(
-        ["make", f"PYTHON={python}", "PIP=true", *arguments, goal],
+        ["make", f"PYTHON={python}", "PIP=true", "PLATFORM=Linux x86_64", *arguments, goal],
         cwd=folder,
         env={"PATH": os.environ["PATH"], **exported},
         capture_output=True,
@@ -71,7 +77,6 @@ def notes(tmp_path: Path) -> Path:
 
 
 def test_bench_leaves_standard_output_to_the_benchmark(project: Path) -> None:
-    shutil.copy(ROOT / "requirements-dev.lock", project)
     assert "setup:" not in make(project).stdout
     write_program(project / ".venv/bin/mbi", 'echo "$@"')
     record_installation(project / ".venv", project)
@@ -171,9 +176,9 @@ def test_another_name_stops_even_clean(project: Path, notes: Path, name: str) ->
 
 
 def test_clean_deletes_only_the_named_environment(project: Path) -> None:
-    for name in (".venv", ".venv-3.13_a-B", "dist"):
+    for name in (".venv", ".venv-3.14_a-B", "dist"):
         (project / name).mkdir()
-    make(project, "VENV=.venv-3.13_a-B", "clean")
+    make(project, "VENV=.venv-3.14_a-B", "clean")
     assert {path.name for path in project.iterdir() if path.is_dir()} == {".venv", "dist"}
 
 
@@ -193,30 +198,63 @@ def test_setup_rejects_an_interpreter_that_does_not_work(project: Path, interpre
     """Version managers leave shims on PATH that fail when they are run."""
     run = make(project, f"PYTHON={interpreter}")
     assert run.returncode == 2
-    assert f"none of [{interpreter}] is a working Python" in run.stderr
+    assert f"PYTHON={interpreter} is not a working Python 3.14" in run.stderr
     assert not (project / ".venv").exists()
 
 
 @pytest.mark.parametrize(
-    ("platform", "advice"),
-    [("Darwin arm64", "brew install python@3.13"), ("Darwin x86_64", "use Docker Compose")],
+    ("platform", "program", "advice"),
+    [
+        ("Linux x86_64", "python3", "uv python install 3.14"),
+        ("Linux x86_64", "pyenv", "pyenv install --skip-existing 3.14"),
+        ("Darwin arm64", "python3", "brew install python@3.14"),
+        ("Darwin x86_64", "pyenv", "use Docker Compose"),
+    ],
 )
-def test_setup_says_first_what_to_install(
-    project: Path, platform: str, advice: str, tmp_path: Path
+def test_setup_says_in_one_line_how_to_get_python(
+    project: Path, platform: str, program: str, advice: str, tmp_path: Path
 ) -> None:
-    write_program(tmp_path / "uname", f"echo {platform}")
-    run = make(project, "PYTHON=no-such-python", PATH=f"{tmp_path}:/usr/bin:/bin")
-    assert advice in run.stderr.splitlines()[0]
+    write_program(tmp_path / program, "exit 1")
+    choice = ("PYTHON=", f"PLATFORM={platform}", f"CANDIDATES={tmp_path}/python3")
+    run = make(project, *choice, PATH=f"{tmp_path}:/usr/bin:/bin")
+    ours, _of_make = run.stderr.splitlines()
+    assert advice in ours
+
+
+@pytest.mark.parametrize("platform", ["Linux aarch64", "Darwin arm64"])
+@pytest.mark.parametrize("missing", ["cargo", "cc"])
+def test_setup_on_arm_asks_for_rust_before_it_deletes_anything(
+    project: Path, platform: str, missing: str, tmp_path: Path
+) -> None:
+    make(project)
+    (project / ".venv/bin/python").unlink()
+    for program in ("cargo", "cc"):
+        write_program(tmp_path / program, f"test {program} != {missing}")
+    run = make(project, f"PLATFORM={platform}", PATH=f"{tmp_path}:/usr/bin:/bin")
+    assert run.returncode == 2
+    assert "install Rust 1.100" in run.stderr
+    assert (project / ".venv/pyvenv.cfg").exists()
+
+
+@pytest.mark.parametrize(("platform", "builds"), [("Linux x86_64", 0), ("Darwin arm64", 1)])
+def test_only_arm_builds_the_ed25519_binding(
+    project: Path, platform: str, builds: int, tmp_path: Path
+) -> None:
+    for program in ("cargo", "cc"):
+        write_program(tmp_path / program, "true")
+    run = make(project, f"PLATFORM={platform}", "PIP=echo", PATH=f"{tmp_path}:/usr/bin:/bin")
+    assert run.returncode == 0, run.stderr
+    assert run.stdout.count("--no-binary py-ed25519-zebra-bindings") == builds
 
 
 def test_setup_prefers_an_optimized_interpreter(project: Path, tmp_path: Path) -> None:
     """The first interpreter on PATH is often an unoptimized build from a version manager."""
-    for name, is_optimized in (("python3.14", False), ("python3.13", True)):
+    for name, is_optimized in (("python3.14", False), ("python3", True)):
         answer = 0 if is_optimized else '"$(echo "$2" | grep -c enable-optimizations)"'
         script = f"case $1 in -c) exit {answer};; --version) echo 3;; *) exit 9; esac"
         write_program(tmp_path / name, script)
     run = make(project, "PYTHON=", PATH=f"{tmp_path}:/usr/bin:/bin")
-    assert f"with 3 ({tmp_path}/python3.13, an optimized build)" in run.stderr
+    assert f"with 3 ({tmp_path}/python3, an optimized build)" in run.stderr
 
 
 @pytest.mark.parametrize("entry", [".venv/bin", "{project}/.venv/bin/"])
