@@ -283,7 +283,13 @@ def main(client: mbi.Client, regulator: mbi.Account, directory: Path, domain: st
 if __name__ == "__main__":
     if len(sys.argv) not in (2, 3):
         sys.exit(__doc__)
-    if any(Path(sys.argv[1]).glob("*")):
+    try:
+        existing_files = os.listdir(sys.argv[1])
+    except FileNotFoundError:
+        existing_files = []
+    except OSError as error:
+        sys.exit(f"{sys.argv[1]} cannot be used: {error.strerror}; name a new directory")
+    if existing_files:
         sys.exit(f"{sys.argv[1]} is not empty; name a new directory, so that no file is replaced")
     site_domain = sys.argv[2] if len(sys.argv) == 3 else "university.example"
     with mbi.Client(os.environ.get("MBI_NODE", "http://127.0.0.1:26101")) as connection:

@@ -26,6 +26,7 @@ from mbi.localnet.processes import describe_with_log, run_nodes, state_of, stop_
 from mbi.sdk.client import Account, Client, believe_decimals
 from mbi.sdk.keys import Key
 from mbi.sdk.requests import to_time_ms
+from storage.files import list_directory
 
 FIRST_PORTS: Final = range(12_000, 19_000, PORT_STEP)
 """The choices for a network's first port. They avoid the ports of ``mbi dev``, and the ports from
@@ -107,7 +108,8 @@ class Devnet:
 
     def key(self, name: str) -> Key:
         """Return the key of one of the network's accounts, or raise :class:`mbi.UsageError`."""
-        paths = {path.stem: path for path in self.network.accounts_directory.glob("*.pem")}
+        files = list_directory(self.network.accounts_directory, "*.pem")
+        paths = {path.stem: path for path in files}
         if name not in paths:
             raise UsageError(
                 f"there is no account {quote_input(name)}; choose from {', '.join(sorted(paths))}"

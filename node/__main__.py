@@ -16,6 +16,7 @@ from node import PACKAGE
 from node.errors import ConfigError, HaltedError, HomeError, KeyFileError
 from node.process.streams import discard_unwritable_output
 from storage.errors import OpenError, StorageError
+from storage.files import describe_os_error
 
 
 def main() -> int:
@@ -43,13 +44,15 @@ def main() -> int:
         _print_error(error.code, error)
         return exit_code_for(error)
     except OSError as error:
-        _print_error("os_error", error)
+        if error.filename is None or error.errno == errno.ENOSPC:
+            _print_error("os_error", error)
+            return EXIT_FAILED
         # An error about a specific path is one that the operator must fix in the home directory.
-        is_about_path = error.filename is not None and error.errno != errno.ENOSPC
-        return EXIT_NEEDS_OPERATOR if is_about_path else EXIT_FAILED
+        _print_error("os_error", f"{error.filename} cannot be used: {describe_os_error(error)}")
+        return EXIT_NEEDS_OPERATOR
 
 
-def _print_error(code: str, error: Exception) -> None:
+def _print_error(code: str, error: Exception | str) -> None:
     with suppress(OSError):  # The log may be on a full disk.
         print(f"{code}: {error}", file=sys.stderr)  # noqa: T201 - logging may not be configured yet
 

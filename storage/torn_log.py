@@ -20,7 +20,7 @@ from typing import Final
 
 import google_crc32c
 
-from storage.files import sync_path
+from storage.files import list_directory, sync_path
 
 LOG_BLOCK_BYTES: Final = 32 * 1024
 
@@ -51,7 +51,7 @@ def cut_torn_tail(file: Path) -> None:
     directory = file.parent
     with (directory / "LOCK").open("ab") as lock:
         fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)  # LevelDB takes the same kind of lock.
-        logs = [path for path in directory.glob("*.log") if path.stem.isdecimal()]
+        logs = [path for path in list_directory(directory, "*.log") if path.stem.isdecimal()]
         if file != max(logs, key=lambda path: int(path.stem), default=None):
             return
         content = file.read_bytes()

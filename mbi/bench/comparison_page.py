@@ -9,12 +9,13 @@ from string import Template
 from mbi.bench.comparison import MEASURES, Comparison, Row, describe_figure
 from mbi.errors import UsageError
 from node.home.files import replace_file
+from storage.files import is_directory, is_file
 
 
 def save_page(comparison: Comparison, path: Path) -> None:
     """Write the page, or raise :class:`UsageError` if it would replace anything but such a page."""
     title = "<title>MBI benchmark comparison</title>"
-    if path.is_dir() or (path.is_file() and title.encode() not in path.read_bytes()):
+    if is_directory(path) or (is_file(path) and title.encode() not in path.read_bytes()):
         raise UsageError(f"--report {path} exists and is not a comparison page; name a new file")
     rows = comparison.rows
     marks = (f"{row.label}: {'; '.join(row.marks)}" for row in rows if row.marks)

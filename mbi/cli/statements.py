@@ -34,6 +34,7 @@ from mbi.cli.common.staleness import (
 from mbi.errors import IntegrityViolation, Unreachable, UsageError
 from node.home.files import create_file
 from node.http import statement_csv
+from storage.files import path_exists
 
 PAGE_ITEMS: Final = 100
 """The largest page that a node serves."""
@@ -132,7 +133,7 @@ def _check_moment(session: Session, query: Mapping[str, str | int | None]) -> No
 def _download_csv(
     session: Session, path: str, query: Mapping[str, str | int | None], file: Path
 ) -> None:
-    if file.exists():  # Fail before a long download.
+    if path_exists(file):  # Fail before a long download.
         raise UsageError(f"{file} already exists; choose another name")
     _check_period(session, path, query)
     content = session.client().download(f"{path}.csv", **query)

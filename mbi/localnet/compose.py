@@ -20,6 +20,7 @@ from mbi.errors import UsageError
 from mbi.localnet.genesis import DEFAULT_CHAMBERS
 from mbi.localnet.network import PORT_DEFAULT, PORT_STEP, NodeEntry, chamber_sizes, entry_node
 from mbi.versions import installed_version
+from storage.files import is_file
 
 COMPOSE_FILE: Final = "docker-compose.yml"
 TARGETS_FILE: Final = "deploy/monitoring/targets.json"
@@ -62,7 +63,7 @@ def find_source(given: Path | None) -> Path:
     """
     candidates = [given] if given else [Path(), Path(__file__).parents[2]]
     for candidate in candidates:
-        if all((candidate / name).is_file() for name in SOURCE_FILES):
+        if all(is_file(candidate / name) for name in SOURCE_FILES):
             return candidate.resolve()
     raise UsageError(
         f"{given or 'the current directory'} does not contain {' and '.join(SOURCE_FILES)}; "

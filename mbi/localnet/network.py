@@ -39,7 +39,7 @@ from mbi.errors import UsageError, command_line
 from node import PACKAGE
 from node.errors import ConfigError
 from node.home.config import load_config
-from storage.files import read_file
+from storage.files import is_directory, read_file
 
 ChamberName = Literal["government", "commercial"]
 
@@ -318,7 +318,7 @@ def sole_validator_warning(government: int, commercial: int) -> str | None:
 def require_homes(nodes: Iterable[NodeEntry]) -> None:
     """Raise :class:`UsageError` if the home directory of a node is missing or empty."""
     for node in nodes:
-        if not node.home_path.is_dir() or not any(node.home_path.iterdir()):
+        if not is_directory(node.home_path) or not any(node.home_path.iterdir()):
             network_file = node.home_path.parent.parent / NETWORK_FILE
             raise UsageError(
                 f"the folder of node {node.name}, {node.home}, is missing or empty, so nothing was "

@@ -39,6 +39,7 @@ from mbi.results import Json
 from mbi.sdk.client import Client
 from node.home.config import load_config
 from node.home.directory import DATA, checkpoint_texts, init_home, read_genesis
+from storage.files import is_directory
 
 POLL_INTERVAL_S: Final = 1.0
 NO_CHECKPOINT_WARNING: Final = (
@@ -82,7 +83,7 @@ def prepare(session: Session, name: str, home: Path, mounts: Path) -> None:
     genesis_file = own_pod.network / "genesis.json"
     with install_genesis(home, genesis_file, expected_id=None) as (_, chain_id):
         node_id = own_pod.assemble_home(home)
-        if (home / DATA).is_dir() and any((home / DATA).iterdir()):
+        if is_directory(home / DATA) and any((home / DATA).iterdir()):
             session.output.result({"database": "kept"}, f"keeping the database in {home / DATA}")
         else:
             _create_database(session, own_pod, home, chain_id=chain_id, node_id=node_id)

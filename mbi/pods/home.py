@@ -32,6 +32,7 @@ from node.home.files import replace_file
 from node.home.keyfiles import encode_key, replace_private_file
 from node.home.members import MEMBERS, read_members
 from node.home.settings import format_toml, parse_settings
+from storage.files import list_directory, path_exists
 
 P2P_PORT: Final = 26100
 HTTP_PORT: Final = 26101
@@ -152,7 +153,7 @@ class Pod:
 
     def _validator_node_ids(self) -> dict[str, str]:
         """Return the node ids of the validators in the member files, by name."""
-        members = read_members(sorted(self.network.glob("*.toml")))
+        members = read_members(list_directory(self.network, "*.toml"))
         node_ids = {node.name: node.node_key for member in members for node in member.validators}
         for validator in self.plan.validators:
             if validator.name not in node_ids:
@@ -207,10 +208,10 @@ class Pod:
         http["port"] = HTTP_PORT
         own_names = [*self.plan.host_names, f"{self.name}.{self.plan.domain}"]
         http["allowed_hosts"] = [*http.get("allowed_hosts", ()), *own_names]
-        if (self.network / NAMES_FILE).exists():
+        if path_exists(self.network / NAMES_FILE):
             http.setdefault("names", json.loads((self.network / NAMES_FILE).read_bytes()))
 
-        if (home / PASSPHRASE_FILE).exists():
+        if path_exists(home / PASSPHRASE_FILE):
             sections.setdefault("keys", {})["passphrase_file"] = PASSPHRASE_FILE
 
         parse_settings(sections, NodeConfig, "the chart's value `config`")

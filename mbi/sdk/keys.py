@@ -13,6 +13,7 @@ from ledger.values import PublicKey, Signature, format_address
 from mbi.errors import MbiError, UsageError
 from mbi.sdk.urls import plain_text
 from node.errors import KeyFileError
+from storage.files import is_directory
 
 DEV_DIRECTORY_PREFIX: Final = "mbi-dev-"
 """The start of the name of the temporary directory in which ``mbi dev`` keeps a network."""
@@ -175,13 +176,20 @@ def reject_stale_key_directory(directory: Path, source: str = "the key file's pa
         directory: A key directory, which need not exist.
         source: Where the directory's name came from, such as ``MBI_KEYS``.
     """
-    if _DEV_KEY_DIRECTORY.fullmatch(str(directory)) and not os.path.exists(directory):
+    if _DEV_KEY_DIRECTORY.fullmatch(str(directory)) and _is_deleted(directory):
         alternative = ", or unset MBI_KEYS to use your own keys" if source == "MBI_KEYS" else ""
         raise UsageError(
             f"the key directory {directory} (from {source}) does not exist; `make dev` and "
             "`mbi dev` create new keys at each start and delete them when they stop, so copy the "
             f"new `export MBI_KEYS` line from the output of the running network{alternative}"
         )
+
+
+def _is_deleted(directory: Path) -> bool:
+    try:
+        return not is_directory(directory)
+    except OSError:
+        return False  # It may belong to another user. Opening a key then reports the reason.
 
 
 def reject_temporary_key_file(file: Path, advice: str) -> None:
@@ -194,7 +202,7 @@ def reject_temporary_key_file(file: Path, advice: str) -> None:
     for directory in Path(os.path.realpath(file)).parents:
         # The whole directory of the network is deleted. It is recognized by its key directory.
         keys = directory / "accounts"
-        if _DEV_KEY_DIRECTORY.fullmatch(str(keys)) and os.path.exists(keys):
+        if _DEV_KEY_DIRECTORY.fullmatch(str(keys)) and not _is_deleted(keys):
             raise UsageError(
                 f"{file} would be deleted when `make dev` or `mbi dev` stops; {advice}"
             )

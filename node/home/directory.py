@@ -147,10 +147,16 @@ def recovery_advice(home: Path) -> str:
 
 
 def is_observer_home(home: Path) -> bool:
-    """Return whether a home has a node key, but no consensus key."""
-    has_consensus_key = any((home / name).exists() for name in (VALIDATOR_KEY, NEXT_VALIDATOR_KEY))
+    """Return whether a home has a node key, but no consensus key.
+
+    Raises:
+        OSError: A key is out of reach, so the role of the node is unknown.
+    """
+    has_consensus_key = any(
+        path_exists(home / name) for name in (VALIDATOR_KEY, NEXT_VALIDATOR_KEY)
+    )
     # A home without any keys may belong to a validator whose keys are restored later.
-    return (home / NODE_KEY).exists() and not has_consensus_key
+    return path_exists(home / NODE_KEY) and not has_consensus_key
 
 
 def read_genesis(home: Path) -> Genesis:

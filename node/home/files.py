@@ -15,7 +15,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from storage.files import sync_path
+from storage.files import is_file, is_link, path_exists, sync_path
 
 DEFAULT_FILE_MODE: Final = 0o666
 """The usual mode of a new file. The user's umask removes permissions from it."""
@@ -54,10 +54,10 @@ def replace_file(path: Path, content: bytes, mode: int | None = None) -> None:
     Raises:
         OSError: The file cannot be written.
     """
-    if path.exists() and not path.is_file():
+    if path.exists() and not is_file(path):
         path.write_bytes(content)  # A device or a pipe, such as /dev/stdout, cannot be replaced.
         return
-    _write(path.resolve() if path.is_symlink() else path, content, mode, may_replace=True)
+    _write(path.resolve() if is_link(path) else path, content, mode, may_replace=True)
 
 
 @contextmanager
@@ -77,7 +77,7 @@ def lock_for_update(path: Path) -> Iterator[None]:
 
 def create_directory(path: Path, mode: int = 0o777) -> None:
     """Create a directory with this mode unless it exists. Missing parents get the usual mode."""
-    missing = [directory for directory in (path, *path.parents) if not directory.exists()]
+    missing = [directory for directory in (path, *path.parents) if not path_exists(directory)]
     path.mkdir(mode=mode, parents=True, exist_ok=True)
     for directory in missing:
         sync_directory(directory.parent)
@@ -100,7 +100,7 @@ def _write(path: Path, content: bytes, mode: int | None, *, may_replace: bool) -
         descriptor = os.open(temporary, flags, DEFAULT_FILE_MODE if mode is None else mode)
         try:
             with os.fdopen(descriptor, "wb") as file:
-                if mode is None and path.exists():
+                if mode is None and is_file(path):
                     shutil.copymode(path, temporary)
                 file.write(content)
                 file.flush()

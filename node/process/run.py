@@ -222,8 +222,10 @@ async def _watch_members(node: Node, environment: Mapping[str, str]) -> None:
         await asyncio.sleep(MEMBERS_POLL_S)
         try:
             statuses = {path: path.stat() for path in member_paths(node.home.path)}
-        except OSError:
+        except FileNotFoundError:
             continue  # A file is being replaced.
+        except OSError:
+            statuses = {}  # The reload then logs the reason once, and keeps the peers.
         versions = {path: (status.st_ino, status.st_ctime_ns) for path, status in statuses.items()}
         if versions != loaded_versions:
             loaded_versions = versions

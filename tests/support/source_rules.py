@@ -1,7 +1,8 @@
 """Rules for the production source that neither ruff nor import-linter can express.
 
-They keep the ledger and consensus deterministic, keep secrets safe from timing attacks, and let the
-build move packages. Each rule inspects the syntax tree of one file and yields its violations.
+They keep the ledger and consensus deterministic, keep secrets safe from timing attacks, keep an
+inaccessible file from passing for an absent one, and let the build move packages. Each rule
+inspects the syntax tree of one file and yields its violations.
 `test_architecture.py` applies the rules to the project. The import layers are in `pyproject.toml`.
 """
 
@@ -38,6 +39,23 @@ CALLS_FORBIDDEN_IN_DETERMINISTIC_CODE = {
     **dict.fromkeys(("float()", "hash()", "id()"), "differs between processes or machines"),
 }
 """The reason for each forbidden call. A name that starts with a dot is a method."""
+
+CHECKS_THAT_HIDE_ERRORS = (
+    *("exists", "is_file", "is_dir", "is_symlink", "is_mount", "glob", "rglob"),
+    *("lexists", "isfile", "isdir", "islink", "ismount", "iglob"),
+)
+"""The functions of the standard library that report a file as absent if access is denied."""
+
+HARMLESS_CHECKS = {
+    ("mbi/bench/comparison.py", "glob"): "the directory's result.json reports the error",
+    ("mbi/cli/__init__.py", "lexists"): "an error message then hides more of the path",
+    ("mbi/localnet/builder.py", "is_mount"): "is_link has checked the path",
+    ("mbi/localnet/builder.py", "rglob"): "a new volume may have a closed lost+found",
+    ("node/errors.py", "lexists"): "an error message then hides more of the path",
+    ("node/home/files.py", "exists"): "the write then fails, or creates a link's missing target",
+    ("storage/signer.py", "is_mount"): "the directory has just been listed",
+}
+"""The files that may call such a function, and why a hidden error does no harm there."""
 
 MODULE_LOADERS = ("files", "find_spec", "import_module", "run_module", "__import__")
 """The functions whose first argument is the name of a module."""
@@ -76,6 +94,21 @@ def no_forbidden_calls(source: Source) -> Iterator[Violation]:
                 continue
         if call in forbidden:
             yield node.lineno, f"{call} {forbidden[call]}"
+
+
+def denied_access_is_not_absence(source: Source) -> Iterator[Violation]:
+    """Paths are checked with `storage.files`, which raises an error if access is denied."""
+    for node in source.nodes:
+        match node:
+            case ast.Attribute(attr=name):
+                names = [name]
+            case ast.ImportFrom("os.path" | "glob", aliases):
+                names = [alias.name for alias in aliases]
+            case _:
+                continue
+        for name in names:
+            if name in CHECKS_THAT_HIDE_ERRORS and (source.path, name) not in HARMLESS_CHECKS:
+                yield node.lineno, f"{name} hides denied access; use storage.files"
 
 
 def no_floats_or_set_order(source: Source) -> Iterator[Violation]:
@@ -161,6 +194,7 @@ def _is_submodule(text: str) -> bool:
 
 RULES: tuple[Rule, ...] = (
     no_forbidden_calls,
+    denied_access_is_not_absence,
     no_floats_or_set_order,
     secrets_are_compared_in_constant_time,
     imports_can_be_rewritten,

@@ -24,6 +24,7 @@ from ledger.errors import quote_input
 from mbi.cli.common.output import Output
 from mbi.errors import UsageError, command_line
 from node.home.settings import parse_settings, read_toml
+from storage.files import path_exists
 
 if TYPE_CHECKING:
     from mbi.cli.common.keystore import KeyStore
@@ -111,7 +112,7 @@ class Session:
         # Unlike `Path.expanduser`, this does not fail for a user without a home directory.
         config_home = os.path.expanduser(os.environ.get("XDG_CONFIG_HOME") or "~/.config")
         config_file = Path(config_home, "mbi", "config.toml")
-        if config_file.exists():
+        if path_exists(config_file):
             for name, value in read_toml(config_file).items():
                 yield str(config_file), name, value
         for name in Settings.__struct_fields__:

@@ -33,7 +33,7 @@ from ledger.values import Digest, TimeField, Wire
 from mbi.cli.common.confirm import fingerprint
 from mbi.errors import UsageError
 from node.home.files import replace_file
-from storage.files import read_file
+from storage.files import path_exists, read_file
 
 FILE_BYTES_MAX: Final = 256 * 1024
 """Maximum size of a change file, which is enough for 128 validators and their signatures."""
@@ -107,7 +107,7 @@ def read_pending_change(file: Path, network_id: Digest, number: int) -> ChangeFi
         UsageError: The file is malformed, has an invalid signature, is for another chain, or has a
             later number. The caller must not replace it.
     """
-    if not file.exists():
+    if not path_exists(file):
         return None
     content = read_change_file(file)
     advice = (

@@ -43,6 +43,7 @@ from mbi.localnet.genesis import genesis_account, genesis_hash
 from mbi.localnet.network import describe_quorum
 from node.home.files import create_file
 from node.home.members import Member, read_members
+from storage.files import path_exists
 
 START_YEARS: Final = range(2020, 2200)
 """The years in which a network may start. Any other year is assumed to be a typo."""
@@ -260,7 +261,7 @@ def _confirm_and_write(
     yes: bool,
     old_chain: dict[str, Any] | None = None,
 ) -> None:
-    if out is not None and out.exists():
+    if out is not None and path_exists(out):
         raise UsageError(f"{out} already exists, and a genesis file is never overwritten")
     file_content = genesis_json(content)  # Raises TooLarge before the user is asked to agree.
     with terminal_turn():

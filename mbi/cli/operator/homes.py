@@ -31,7 +31,7 @@ from node.home.members import (
     validate_distinct,
 )
 from p2p.addresses import join_host_port
-from storage.files import read_file
+from storage.files import path_exists, read_file
 
 LOOPBACK_BY_WILDCARD: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 """The loopback address at which the node can be reached, for each wildcard listen address."""
@@ -103,7 +103,7 @@ def install_genesis(
     if expected_id is not None and expected_id != genesis_id:
         raise UsageError(f"{file or target} has the chain id {genesis_id}, not {expected_id}")
     # If `file` is None, `target` was read above, so it exists and the empty `content` is unused.
-    is_new = not target.exists()
+    is_new = not path_exists(target)
     if is_new:
         # After a power cut, the file must be absent or complete, and be there if the database is.
         replace_file(target, content)
@@ -119,18 +119,18 @@ def install_genesis(
 
 def setup_warnings(home: Path, genesis: Genesis) -> list[str]:
     """Return warnings if a new node seems to have the wrong genesis or too few member files."""
-    own_id = find_node_id(home)
-    if own_id is None:
-        return []  # The keys may be added later.
     try:
+        own_id = find_node_id(home)
+        if own_id is None:
+            return []  # The keys may be added later.
+        has_consensus_key = path_exists(home / VALIDATOR_KEY)
         peers = load_peers(home, load_config(home, os.environ))
-    except ConfigError as error:
+    except (ConfigError, OSError) as error:
         # The database exists by now, so the command must not seem to have failed.
         return [f"the peers were not checked: {error}"]
     dialable = {peer.node_id for peer in peers if peer.address is not None}
     others = [validator for validator in genesis.validators if validator.node_key != own_id]
     unreachable = sorted(item.name for item in others if item.node_key.hex() not in dialable)
-    has_consensus_key = (home / VALIDATOR_KEY).exists()
     is_in_genesis = len(others) < len(genesis.validators)
     has_peer = any(peer.node_id != own_id.hex() for peer in peers)
     warnings = []

@@ -20,6 +20,7 @@ from mbi.sdk.client import Client
 from node.home.directory import NODE_KEY, is_observer_home, read_node_key
 from node.home.members import Member
 from storage.errors import READ_RECOVERY_GUIDE
+from storage.files import path_exists
 
 
 class QuorumNeedsValidator(UsageError):
@@ -55,7 +56,7 @@ def check_recovery(
     """
     if is_observer_home(home):
         return []
-    if not (home / NODE_KEY).exists():
+    if not path_exists(home / NODE_KEY):
         warning = (
             f"cannot tell whether this node is a validator, because {home / NODE_KEY} is missing. "
             "If it is one, it votes again only when the other validators have a quorum without it"

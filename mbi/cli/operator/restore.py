@@ -26,6 +26,7 @@ from mbi.cli.operator.checkpoints import CheckpointRequired, parse_checkpoints
 from mbi.errors import NotReady, UsageError, command_line
 from mbi.sdk.client import Client
 from mbi.sdk.queries import SNAPSHOT_PATH
+from storage.files import path_exists
 
 if TYPE_CHECKING:
     from ledger.values import Digest, Height
@@ -179,7 +180,7 @@ def _open_source(session: Session, source: str) -> Iterator[Readable]:
     elif _is_url(source):
         with closing(_download(session, source.removesuffix(SNAPSHOT_PATH))) as pieces:
             yield _PieceReader(pieces)
-    elif Path(source).exists():
+    elif path_exists(Path(source)):
         with Path(source).open("rb") as file:
             yield file
     else:

@@ -57,6 +57,7 @@ from mbi.cli.common.units import asset_of, is_relative_time, is_structure, parse
 from mbi.cli.tx.restrictions import current_policy, current_sandbox, current_scope
 from mbi.errors import UsageError
 from mbi.sdk.requests import NO_COMMAS_RULE, THOUSANDS_SEPARATOR, minor_units
+from storage.files import describe_os_error, is_file
 
 OPTION_DEFAULTS: Final = {
     "salt": 0,
@@ -434,7 +435,7 @@ def resolve_hash(text: str) -> str:
     """
     is_hash = _HEX_32_BYTES.fullmatch(text) is not None
     path = Path(expand_tilde(text))
-    if not path.is_file():
+    if not is_file(path):
         if is_hash:
             return text.lower()
         raise UsageError(f"{quote_input(text)} is neither a file nor a hash of 64 hex digits")
@@ -451,7 +452,7 @@ def resolve_hash(text: str) -> str:
 def _reject_impossible_secret(text: str) -> None:
     """Refuse a file whose hash would lock a settlement that nobody can claim."""
     path = Path(expand_tilde(text))
-    if path.is_file() and path.stat().st_size != _PREIMAGE_BYTES:
+    if is_file(path) and path.stat().st_size != _PREIMAGE_BYTES:
         raise UsageError(
             "--lock: the file must hold a secret of exactly 32 bytes, not its hex digits, or "
             "nobody could claim the settlement"
@@ -463,6 +464,9 @@ def _resolve_secret(text: str) -> str:
         return text.lower()
     path = Path(expand_tilde(text))
     # The message omits the text and the file's content, which may be a mistyped secret.
-    if not path.is_file() or path.stat().st_size != _PREIMAGE_BYTES:
-        raise UsageError("a secret must be 64 hex digits, or a file of exactly 32 bytes")
-    return path.read_bytes().hex()
+    try:
+        if is_file(path) and path.stat().st_size == _PREIMAGE_BYTES:
+            return path.read_bytes().hex()
+    except OSError as error:
+        raise UsageError(f"the secret's file cannot be read: {describe_os_error(error)}") from None
+    raise UsageError("a secret must be 64 hex digits, or a file of exactly 32 bytes")

@@ -67,10 +67,14 @@ async def explorer_file(node: Node, name: str) -> web.Response:
     directory = CLIENT_DIRECTORY if name.startswith("client/") else EXPLORER_DIRECTORY
     file = directory / name.removeprefix("client/")
     media_type = MEDIA_TYPES.get(PurePosixPath(name).suffix)
-    if not SAFE_FILE_NAME.fullmatch(name) or media_type is None or not file.is_file():
+    if not SAFE_FILE_NAME.fullmatch(name) or media_type is None:
         raise UnknownPath(f"the explorer has no file {name}")
+    try:
+        content = file.read_bytes()
+    except OSError as error:
+        raise UnknownPath(f"the explorer has no file {name}: {error.strerror}") from error
     return web.Response(
-        body=file.read_bytes(), content_type=media_type, charset="utf-8", headers=EXPLORER_HEADERS
+        body=content, content_type=media_type, charset="utf-8", headers=EXPLORER_HEADERS
     )
 
 

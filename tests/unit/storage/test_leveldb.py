@@ -5,8 +5,7 @@ import resource
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing
 from pathlib import Path
 from random import Random
 from unittest.mock import patch
@@ -24,6 +23,7 @@ from storage.leveldb import (
 )
 from storage.schema import STATE
 from tests.support.chain import write_batch
+from tests.support.permissions import unprivileged
 from tests.unit.storage.builders import file_size_limit, raises_storage_error, unsyncable_log
 
 BATCHES = 12
@@ -60,19 +60,6 @@ def flip_bit(file: Path, position: int, bit: int) -> None:
     data = bytearray(file.read_bytes())
     data[position] ^= 1 << bit
     file.write_bytes(data)
-
-
-@contextmanager
-def unprivileged() -> Iterator[None]:
-    """Make file permissions apply, even if the tests run as root."""
-    if os.geteuid() != 0:
-        yield
-        return
-    os.seteuid(65534)
-    try:
-        yield
-    finally:
-        os.seteuid(0)
 
 
 # --- Opening --------------------------------------------------------------------------------------

@@ -34,7 +34,7 @@ from mbi.cli.tx.sending_options import AT_OPTION, COSIGNER_OPTION, SENDER_OPTION
 from mbi.cli.tx.signing import resolve_sender
 from mbi.errors import UsageError
 from mbi.sdk.client import Client
-from storage.files import read_bounded
+from storage.files import path_exists, read_bounded
 
 
 def _parse_run_name(text: str) -> str:
@@ -181,7 +181,7 @@ def _write_sheet(
     if options.sheet is None:
         return
     # A wrong file, or a question that was left open, must not cost the sheet of the real run.
-    if options.sheet.exists() and not may_replace:
+    if path_exists(options.sheet) and not may_replace:
         session.output.note(f"{options.sheet} is left as it was, because nothing was paid")
         return
     save_sheet(options.sheet, source, run)

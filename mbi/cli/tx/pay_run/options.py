@@ -4,6 +4,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from mbi.errors import UsageError
+from storage.files import path_exists
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -42,7 +43,7 @@ class Options:
                 )
             if self.out is None:
                 raise UsageError("--cosigner and --at are for an approval, so add --out FILE")
-        if self.out is not None and self.out.exists():
+        if self.out is not None and path_exists(self.out):
             raise UsageError(f"{self.out} already exists; choose another name for --out")
         if self.out is not None and self.out == self.sheet:
             raise UsageError("--out and --csv write different files, so give them different names")

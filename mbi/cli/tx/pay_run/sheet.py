@@ -14,6 +14,7 @@ from mbi.cli.tx.pay_run.run import PayRun
 from mbi.errors import UsageError
 from node.home.files import create_file, replace_file
 from node.http.statement_csv import escape_formulas
+from storage.files import is_directory, is_file, is_link, path_exists
 
 HEADER_BYTES_MAX: Final = 1024 * 1024
 """The part of an existing file that is read to recognize a sheet."""
@@ -23,9 +24,10 @@ _HEADER_END: Final = re.compile((r"\W+".join(SHEET_HEADINGS) + r'"?\s*\Z').encod
 
 def require_writable(path: Path) -> None:
     """Raise :class:`UsageError` unless a path is that of a new file or of an earlier sheet."""
-    if not path.parent.is_dir() or not os.access(path.parent, os.W_OK):
+    if not is_directory(path.parent) or not os.access(path.parent, os.W_OK):
         raise UsageError(f"--csv cannot write to the folder {path.parent}; choose another")
-    if os.path.lexists(path) and not _is_sheet(path):
+    is_taken = is_link(path) or path_exists(path)
+    if is_taken and not _is_sheet(path):
         raise UsageError(
             f"{path} already exists, and is not a sheet as --csv writes it; choose another name"
         )
@@ -52,7 +54,7 @@ def _as_text(cells: Iterable[str]) -> list[str]:
 
 
 def _is_sheet(path: Path) -> bool:
-    if not path.is_file():
+    if not is_file(path):
         return False
     with path.open("rb") as file:
         return _HEADER_END.search(file.readline(HEADER_BYTES_MAX)) is not None
