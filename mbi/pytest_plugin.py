@@ -10,7 +10,7 @@ if TYPE_CHECKING:
 
 
 @pytest.fixture
-def devnet() -> Iterator[Devnet]:
+def devnet() -> "Iterator[Devnet]":  # noqa: UP037 - quoted for inspect.signature
     """Run a new network with one validator for the duration of a test."""
     # Test runs that do not use the fixture should not pay for this import.
     from mbi.testing import Devnet

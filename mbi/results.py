@@ -121,7 +121,7 @@ class Settlement:
     account cancels it. Only ``delivered`` and ``cancelled`` are final."""
     proposer: str
     """The address of the account that proposed the settlement or ordered the hold."""
-    legs: tuple[ops.Leg, ...]
+    legs: "tuple[ops.Leg, ...]"  # noqa: UP037 - quoted for inspect.signature
     """The movements, with their amounts as ``MinorUnits``. A hold has one leg, and moves at most
     its amount, because the owner may have had less."""
     witnesses: tuple[str, ...]

@@ -449,10 +449,7 @@ def _start_in_thread[T](function: Callable[[], T]) -> futures.Future[T]:
         except Exception as error:
             outcome.set_exception(error)
 
-    try:
-        threading.Thread(target=run, daemon=True).start()
-    except RuntimeError:  # Early releases of Python 3.12 refuse once the main thread has ended.
-        run()
+    threading.Thread(target=run, daemon=True).start()
     return outcome
 
 
@@ -473,7 +470,7 @@ class Account:
 
     def send(
         self,
-        *operations: ops.Operation,
+        *operations: "ops.Operation",  # noqa: UP037 - quoted for inspect.signature
         memo: str = "",
         idempotency_key: str | None = None,
         secret_is_public: bool = False,
@@ -513,7 +510,7 @@ class Account:
     def pay(
         self,
         to: str,
-        amount: ops.Amount,
+        amount: "ops.Amount",  # noqa: UP037 - quoted for inspect.signature
         asset: str,
         *,
         memo: str = "",

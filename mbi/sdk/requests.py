@@ -43,14 +43,14 @@ class Request:
             This is for the second claimant of a swap, who has read the secret on the other ledger.
     """
 
-    operations: tuple[ops.Operation, ...]
+    operations: "tuple[ops.Operation, ...]"  # noqa: UP037 - quoted for inspect.signature
     memo: str
     idempotency_key: str | None
     secret_is_public: bool
 
     def __init__(
         self,
-        *operations: ops.Operation,
+        *operations: "ops.Operation",  # noqa: UP037 - quoted for inspect.signature
         memo: str = "",
         idempotency_key: str | None = None,
         secret_is_public: bool = False,

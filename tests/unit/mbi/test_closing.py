@@ -2,11 +2,9 @@
 
 import asyncio
 import multiprocessing
-import threading
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from typing import Any
-from unittest.mock import patch
 
 import pytest
 
@@ -163,11 +161,3 @@ async def test_cancelling_a_stream_as_it_connects_leaves_no_open_response(server
             await asyncio.wait([waiting])
             with suppress(ConnectionResetError):
                 assert await asyncio.wait_for(server.readers[-1].read(), DEADLINE_S) == b""
-
-
-async def test_a_stream_works_if_no_thread_can_be_started(server: Server) -> None:
-    def listen() -> mbi.Event:
-        with patch.object(threading.Thread, "start", side_effect=RuntimeError):
-            return next(mbi.Client(server.url, retry=False).events(after=None))
-
-    assert (await asyncio.to_thread(listen)).cursor == "1"
