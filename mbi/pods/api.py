@@ -49,8 +49,7 @@ def request(method: str, path: str, body: Json | None = None) -> Json:
     token = (SERVICE_ACCOUNT / "token").read_text()
     media_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
     context = ssl.create_default_context(cafile=SERVICE_ACCOUNT / "ca.crt")
-    # From Python 3.13, strict verification is the default. It requires X.509 extensions that the CA
-    # certificates of many clusters lack, so it is turned off.
+    # Strict verification requires X.509 extensions that the CA certificates of many clusters lack.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     try:
         with urllib3.PoolManager(ssl_context=context, retries=False, timeout=TIMEOUT_S) as manager:
