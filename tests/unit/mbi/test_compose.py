@@ -108,6 +108,15 @@ def test_different_file_is_replaced_only_after_confirmation() -> None:
     assert "gov-4" in write("--validators 7 --yes")["services"]
 
 
+def test_writing_the_file_of_an_earlier_release_again_does_not_advise_removal() -> None:
+    write("")
+    file = Path("net", COMPOSE_FILE)
+    file.write_text(file.read_text().replace("args: [BASE, RUST_BASE]", "args: {BASE: old}"))
+    refusal = mbi("localnet compose --dir net", 2).err
+    assert "--yes" in refusal
+    assert "down" not in refusal
+
+
 def test_source_that_is_not_a_clone_is_rejected() -> None:
     assert "does not contain Dockerfile" in mbi_error("localnet compose --dir net --source .")
     assert not Path("net").exists()
