@@ -25,9 +25,8 @@ const run = async (command, cwd) => (await promisify(exec)(command, { cwd })).st
 
 test("a generated TypeScript client submits and reads a payment", async () => {
   await run(`npx openapi-typescript ${url}/openapi.json --output api.d.ts`);
-  await run(
-    "npx tsc --noEmit --strict --checkJs --skipLibCheck --module preserve --target es2022 generated.js",
-  );
+  const options = "--noEmit --strict --checkJs --skipLibCheck --module preserve --target es2022";
+  await run(`node_modules/typescript-7/bin/tsc ${options} generated.js`);
   await assertPaysAndReads((tx) => payAndRead(url, tx));
 });
 
