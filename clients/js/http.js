@@ -98,16 +98,19 @@ export function mayHideAcceptance(error) {
 /** The requests to one node. */
 export class Http {
   #headers;
+  /** The client's option `fetch`, or undefined for the global one. */
+  #customFetch;
   #slots = new Slots(IN_FLIGHT_MAX);
   /** The time at which a request from the queue was last served. */
   #servedMs = 0;
   /** The time until which no request may leave, because of a rate limit. */
   #pausedUntilMs = 0;
 
-  constructor(url, timeoutMs) {
+  constructor(url, { timeoutMs, fetch }) {
     const { base, headers } = parseUrl(url);
     this.url = base;
     this.#headers = headers;
+    this.#customFetch = fetch;
     this.timeoutMs = timeoutMs;
   }
 
@@ -206,8 +209,9 @@ export class Http {
 
   async #exchange(path, json, limitMs) {
     const signal = AbortSignal.timeout(Math.min(limitMs, TIMER_MS_MAX));
+    const options = { headers: this.#headers, json, signal, fetch: this.#customFetch };
     try {
-      return await exchange(this.url + path, { headers: this.#headers, json, signal });
+      return await exchange(this.url + path, options);
     } catch (error) {
       // Next.js stops prerendering by throwing an error with a digest, which it must catch itself.
       if (error.digest) throw error;

@@ -78,6 +78,12 @@ export interface ClientOptions {
    * how long a signature stays valid, so never use it with real assets.
    */
   development?: boolean;
+  /**
+   * Replaces the global `fetch` for this client. It must pass on `init`, whose `signal` ends a
+   * request that takes too long. The types are loose because those of browsers, Node.js and undici
+   * differ, and a program may have none of them.
+   */
+  fetch?: (url: string, init: any) => Promise<{ status: number }>;
 }
 
 /** A type as `GET /v1/schema` describes it. */

@@ -19,7 +19,7 @@
  * const payment = { type: "transfer", to: "mbi1...", asset: "issuer/MYR", amount: "1250" };
  * const receipt = await client.send(key, key.address, [payment], { idempotencyKey: "INV-1" });
  */
-import { BYTES_32, MbiError, integer, rejectSurplus, toWire, validateKeys } from "./codec.js";
+import { BYTES_32, MbiError, expect, integer, rejectSurplus, toWire, validateKeys } from "./codec.js";
 import { Http } from "./http.js";
 import { Sender } from "./sending.js";
 import { NO_OPERATIONS, idempotencyKeyToWire } from "./transactions.js";
@@ -59,16 +59,18 @@ export class Client {
    *   limits each request, and the time for which {@link Client#send} retries.
    *   `development: true` measures a transaction's expiry on the clock of a development network,
    *   which can move. Use it only for `mbi dev` or a local network, because it lets the node choose
-   *   how long a signature stays valid.
+   *   how long a signature stays valid. `fetch` replaces the global `fetch` for this client. It must
+   *   pass on its second argument, whose `signal` ends a request that takes too long.
    */
   constructor(url, options = {}, ...surplus) {
-    rejectSurplus(surplus, "new Client(url, { chainId, timeoutMs, development })");
-    validateKeys(options, ["chainId", "timeoutMs", "development"], "options");
-    const { chainId, timeoutMs = 30_000, development = false } = options;
+    rejectSurplus(surplus, "new Client(url, { chainId, timeoutMs, development, fetch })");
+    validateKeys(options, ["chainId", "timeoutMs", "development", "fetch"], "options");
+    const { chainId, timeoutMs = 30_000, development = false, fetch } = options;
     if ("chainId" in options) toWire(chainId, BYTES_32, "chainId");
     toWire(timeoutMs, TIMEOUT, "timeoutMs");
     toWire(development, { kind: "boolean" }, "development");
-    this.#http = new Http(url, timeoutMs);
+    expect(fetch === undefined || typeof fetch === "function", "fetch", "a function", fetch);
+    this.#http = new Http(url, { timeoutMs, fetch });
     this.#sender = new Sender(this.#http, { chainId, development });
     this.url = this.#http.url;
   }

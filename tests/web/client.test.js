@@ -1,9 +1,7 @@
 // Tests the JavaScript client in clients/js against the shared test vectors and a live network.
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
-import { dirname, join } from "node:path";
 import { Readable, pipeline } from "node:stream";
 import { test } from "node:test";
 import { verifyDocument } from "../../clients/js/attestations.js";
@@ -95,15 +93,6 @@ test("a response that never ends is not read past its limit", async (context) =>
   const tooLarge = { code: "unexpected_response", message: /exceeds 64 MiB/ };
   await assert.rejects(new Client(proxy.url).request("/v1/status"), tooLarge);
   await assert.rejects(new Client(proxy.url).download("/v1/state/00/proof"), tooLarge);
-});
-
-test("a connection that has silently died is replaced, even if the server offers HTTP/2", () => {
-  const [key, certificate] = ["h2.key", "h2.crt"].map((name) => join(dirname(process.env.NETWORK), name));
-  const options = "req -x509 -newkey ed25519 -nodes -subj /CN=test -addext subjectAltName=IP:127.0.0.1";
-  execFileSync("openssl", [...options.split(" "), "-keyout", key, "-out", certificate], { stdio: "pipe" });
-  const env = { ...process.env, NODE_EXTRA_CA_CERTS: certificate };
-  const output = execFileSync(process.execPath, ["dead_connection.js", key, certificate], { env });
-  assert.deepEqual(JSON.parse(output), ["answered", "unreachable", "answered"]);
 });
 
 test("no request may be answered from a cache", async (context) => {

@@ -944,15 +944,23 @@ test("a wrong clock is named, and so is the option for a development network", a
 
 // --- TypeScript ----------------------------------------------------------------------------------
 
+// `npx tsc` may be TypeScript 5, which is installed only because openapi-typescript requires it.
+const TSC = "node_modules/typescript-7/bin/tsc";
+
 test("the declarations accept a correct program, reject mistakes and name every export", async () => {
   const options = "--noEmit --strict --module nodenext --target es2022 --lib es2022";
-  execFileSync("npx", ["tsc", ...options.split(" "), "typed-payment.ts"], { stdio: "inherit" });
+  execFileSync(TSC, [...options.split(" "), "typed-payment.ts"], { stdio: "inherit" });
   for (const name of ["mbi", "verify", "attestations"]) {
     const declarations = readFileSync(`../../clients/js/${name}.d.ts`, "utf8");
     const declared = declarations.matchAll(/^export (?:function|class|const) (\w+)/gm);
     const exported = Object.keys(await import(`../../clients/js/${name}.js`));
     assert.deepEqual(new Set(Array.from(declared, (match) => match[1])), new Set(exported));
   }
+});
+
+test("the declarations accept the fetch of a browser and that of undici", () => {
+  const options = "--noEmit --strict --skipLibCheck --module nodenext --lib es2022,dom";
+  execFileSync(TSC, [...options.split(" "), "typed-fetch.ts"], { stdio: "inherit" });
 });
 
 /** Propose a settlement with a hash lock that expires after some minutes, and return its id. */

@@ -29,6 +29,12 @@ export async function signOffline(chainId: string, draft: Transaction): Promise<
   return sign(chainId, await newKey(), draft);
 }
 
+export function withFetch(url: string, fetch: (url: string) => Promise<{ status: number }>): Client {
+  // @ts-expect-error The option is a function.
+  new Client(url, { fetch: { allowH2: false } });
+  return new Client(url, { fetch });
+}
+
 export async function giveUp(client: Client, sender: string): Promise<Receipt> {
   return client.giveUp(await newKey(), sender, "TYPED-1");
 }

@@ -1,0 +1,130 @@
+// Tests that the client leaves its connections to the `fetch` that the application has chosen.
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import { createServer } from "node:http";
+import { createSecureServer } from "node:http2";
+import { connect, createServer as createTcpServer } from "node:net";
+import { dirname, join } from "node:path";
+import { test } from "node:test";
+import { setDefaultCACertificates } from "node:tls";
+import * as undici from "undici";
+import { Client, newKey } from "../../clients/js/mbi.js";
+
+const { accounts, nodes } = JSON.parse(readFileSync(process.env.NETWORK));
+const TIMEOUT_MS = 2000;
+
+/** Listen on a free port until the test ends. Return the port, and the connections as they come. */
+async function listen(context, server) {
+  const sockets = [];
+  server.on("connection", (socket) => sockets.push(socket));
+  context.after(() => {
+    server.close();
+    for (const socket of sockets) socket.destroy();
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  return { port: server.address().port, sockets };
+}
+
+/** Start a server that responds with its name, except to the path /silent. Return its URL. */
+async function startServer(context, name) {
+  const server = createServer((request, response) => {
+    if (!request.url.endsWith("/silent")) response.end(JSON.stringify(name));
+  });
+  const { port } = await listen(context, server);
+  return `http://127.0.0.1:${port}`;
+}
+
+/** Assert who responds to a client, also after a timeout, which must not change the route. */
+async function assertResponder(url, name) {
+  const client = new Client(url, { timeoutMs: TIMEOUT_MS });
+  assert.equal(await client.request("/v1/status"), name);
+  await assert.rejects(client.request("/silent"), { code: "unreachable", hasTimedOut: true });
+  assert.equal(await client.request("/v1/status"), name);
+}
+
+test("the global fetch can come from an older version of undici", async (context) => {
+  // The first copy of undici to load installs the global dispatcher, so this one must come second.
+  const { fetch: olderFetch } = await import("undici-7");
+  context.mock.method(globalThis, "fetch", olderFetch);
+  await assertResponder(await startServer(context, "node"), "node");
+});
+
+test("a proxy that a wrapper of the global fetch sets is used", async (context) => {
+  const uri = await startServer(context, "proxy");
+  const dispatcher = new undici.ProxyAgent({ uri, proxyTunnel: false });
+  const wrapper = (url, init) => undici.fetch(url, { dispatcher, ...init });
+  context.mock.method(globalThis, "fetch", wrapper);
+  await assertResponder(await startServer(context, "node"), "proxy");
+});
+
+test("a request does not pass a MockAgent and reach the real server", async (context) => {
+  const url = await startServer(context, "node");
+  const agent = new undici.MockAgent();
+  agent.get(url).intercept({ path: "/v1/status" }).reply(200, '"mock"').persist();
+  const original = undici.getGlobalDispatcher();
+  context.after(() => undici.setGlobalDispatcher(original));
+  undici.setGlobalDispatcher(agent);
+  assert.equal(await new Client(url).request("/v1/status"), "mock");
+});
+
+test("the option fetch makes every request, and is given no dispatcher", async (context) => {
+  context.mock.method(globalThis, "fetch", () => assert.fail("the global fetch was called"));
+  const ownFetch = context.mock.fn(undici.fetch);
+  const client = new Client(nodes[0].http, { fetch: ownFetch });
+  const [alice, bob] = accounts;
+  const payment = { type: "transfer", to: bob.address, asset: alice.asset, amount: "1" };
+  const { id } = await client.send(await newKey(alice.private_key), alice.address, [payment]);
+  assert.equal((await client.request(`/v1/transactions/${id}`)).status, "finalized");
+  assert.ok((await client.download(`/v1/transactions/${id}/proof`)).length > 0);
+  for (const call of ownFetch.mock.calls) {
+    assert.ok(!("dispatcher" in call.arguments[1]));
+    assert.equal(call.this, undefined); // A browser's fetch fails as a method of another object.
+  }
+});
+
+test("the option fetch must be a function", () => {
+  const expected = { code: "invalid_field", message: /^fetch: expected a function/ };
+  for (const fetch of [null, undici, "fetch"]) {
+    assert.throws(() => new Client(nodes[0].http, { fetch }), expected);
+  }
+});
+
+/** Start a TLS server that offers HTTP/2, with a certificate that this process trusts. */
+function startTlsServer(context) {
+  const files = ["h2.key", "h2.crt"].map((name) => join(dirname(process.env.NETWORK), name));
+  const options = "req -x509 -newkey ed25519 -nodes -subj /CN=test -addext subjectAltName=IP:127.0.0.1";
+  const outputs = ["-keyout", files[0], "-out", files[1]];
+  execFileSync("openssl", [...options.split(" "), ...outputs], { stdio: "pipe" });
+  const [key, cert] = files.map((file) => readFileSync(file, "utf8"));
+  setDefaultCACertificates([cert]);
+  const respond = (request, response) => response.end('"node"');
+  return listen(context, createSecureServer({ key, cert, allowHTTP1: true }, respond));
+}
+
+/** Run the program of the API reference that asks for HTTP/1.1, and return its client. */
+async function documentedClient(url) {
+  const reference = readFileSync("../../docs/api-reference.md", "utf8");
+  const [, program] = reference.match(/```js\n([^`]*allowH2[^`]*)```/);
+  const source = program
+    .replace('"undici"', `"${import.meta.resolve("undici")}"`)
+    .replace('"mbi-client"', `"${import.meta.resolve("../../clients/js/mbi.js")}"`)
+    .replace("process.env.MBI_NODE, {", `"${url}", { timeoutMs: ${TIMEOUT_MS},`);
+  const module = `${source}\nexport { client };`;
+  const { client } = await import(`data:text/javascript,${encodeURIComponent(module)}`);
+  return client;
+}
+
+test("the client of the API reference replaces a connection that has silently died", async (context) => {
+  const server = await startTlsServer(context);
+  const forward = (socket) => socket.pipe(connect(server.port, "127.0.0.1")).pipe(socket);
+  const relay = await listen(context, createTcpServer(forward));
+  const client = await documentedClient(`https://127.0.0.1:${relay.port}`);
+
+  assert.equal(await client.request("/v1/status"), "node");
+  await new Promise(setImmediate); // The connection becomes free for the next request.
+  for (const socket of relay.sockets) socket.unpipe().resume();
+  await assert.rejects(client.request("/v1/status"), { code: "unreachable" });
+  assert.equal(await client.request("/v1/status"), "node");
+});
