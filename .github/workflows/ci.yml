@@ -10,58 +10,53 @@ on:
 permissions:
   contents: read
 
+env:
+  # This overrides the Rust of the runner's image, which changes without notice.
+  RUSTUP_TOOLCHAIN: "1.100"
+
 jobs:
   ci:
-    name: Python ${{ matrix.python }}
-    runs-on: ubuntu-24.04
+    name: Linux
+    runs-on: ubuntu-26.04
     timeout-minutes: 85
-    strategy:
-      fail-fast: false
-      matrix:
-        python: ["3.12", "3.13", "3.14"]
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v6
+      - uses: actions/setup-python@v7
         id: python
         with:
-          python-version: ${{ matrix.python }}
-      - uses: actions/setup-node@v6
+          python-version-file: .python-version
+      - uses: actions/setup-node@v7
         with:
           node-version: "26"
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
           go-version-file: tests/web/go/go.mod
-      # The steps that need a browser, a container or another program run on one version only. The install scripts of
-      # the tests cannot add system packages without root. The runner's image already has Chromium, Docker with Compose,
-      # Helm and nginx. Do not install Chromium here: Ubuntu's package only installs a snap.
-      - if: matrix.python == '3.14'
-        run: |
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      # The install scripts of the tests cannot add system packages without root. The runner's image already has
+      # Chromium, Docker with Compose, Helm and nginx. Do not install Chromium here: Ubuntu's package only installs a snap.
+      - run: |
           sudo apt-get update
           sudo apt-get install --yes --no-install-recommends opensc softhsm2 webkit2gtk-driver xauth xvfb xxd
-      - if: matrix.python == '3.14'
-        run: .ci/run --no-skips --one-python
+      - run: .ci/run --no-skips
         env:
           PYTHON: ${{ steps.python.outputs.python-path }}
-      - if: matrix.python != '3.14'
-        run: make check && make test
-        env:
-          PYTHON: ${{ steps.python.outputs.python-path }}
-          HYPOTHESIS_PROFILE: ci
 
   macos:
     name: macOS on Apple silicon
-    runs-on: macos-15
+    runs-on: macos-26
     timeout-minutes: 85
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v6
+      - uses: actions/setup-python@v7
         id: python
         with:
-          python-version: "3.13"
+          python-version-file: .python-version
+      # The Ed25519 binding has no wheel for this platform, so `make` builds it with Rust.
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: make check && make test
         env:
           PYTHON: ${{ steps.python.outputs.python-path }}
@@ -71,36 +66,34 @@ jobs:
     name: Mutation testing
     # It takes too long for every change, so it runs once a week.
     if: github.event_name == 'schedule'
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-26.04
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v6
+      - uses: actions/setup-python@v7
         id: python
         with:
           python-version-file: .python-version
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: make mutation
         env:
           PYTHON: ${{ steps.python.outputs.python-path }}
 
   pip-audit:
-    name: Known vulnerabilities, Python ${{ matrix.python }}
-    runs-on: ubuntu-24.04
+    name: Known vulnerabilities
+    runs-on: ubuntu-26.04
     timeout-minutes: 10
-    strategy:
-      fail-fast: false
-      matrix:
-        # pip-audit checks only the packages for its own Python, and these versions use different LevelDB bindings.
-        python: ["3.12", "3.14"]
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v6
+      - uses: actions/setup-python@v7
         with:
-          python-version: ${{ matrix.python }}
+          python-version-file: .python-version
       - run: python -m pip install pip-audit==2.10.1
       # This lock file includes every package of requirements.lock, in the same version.
       - run: python -m pip_audit --strict --disable-pip --require-hashes --requirement requirements-dev.lock
+      # The image uses this LevelDB binding instead of the fork.
+      - run: python -m pip_audit --strict --disable-pip --require-hashes --requirement requirements-plyvel.lock
