@@ -154,7 +154,7 @@ services:
 
   prometheus:
     <<: *monitoring
-    image: ${PROMETHEUS_IMAGE:-prom/prometheus:v3.13.7}
+    image: ${PROMETHEUS_IMAGE:-prom/prometheus:v3.17.0}
     # The unprivileged user that the image uses by default.
     user: "65534:65534"
     command:
@@ -169,8 +169,10 @@ services:
 
   grafana:
     <<: *monitoring
-    image: ${GRAFANA_IMAGE:-grafana/grafana:12.4.17}
+    image: ${GRAFANA_IMAGE:-grafana/grafana:13.4.0}
     user: "472:472"
+    # Each bundled data source is a process with several threads.
+    pids_limit: 512
     environment:
       # Access is anonymous and read-only. Login is disabled, so there is no password to manage.
       GF_AUTH_ANONYMOUS_ENABLED: "true"
@@ -180,7 +182,7 @@ services:
       GF_ANALYTICS_REPORTING_ENABLED: "false"
       GF_ANALYTICS_CHECK_FOR_UPDATES: "false"
       GF_ANALYTICS_CHECK_FOR_PLUGIN_UPDATES: "false"
-      # Otherwise Grafana downloads and updates plugins at every start. The dashboard needs none of them.
+      # Otherwise Grafana updates its plugins at every start, which fails on a read-only root and unloads the data source.
       GF_PLUGINS_PREINSTALL_DISABLED: "true"
       GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/grafana/boards/mbi.json
     ports: ["127.0.0.1:${GRAFANA_PORT:-3000}:3000"]

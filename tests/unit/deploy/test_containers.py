@@ -25,7 +25,8 @@ def test_every_service_is_hardened(name: str) -> None:
     assert {key: service[key] for key in CONFINEMENT} == CONFINEMENT
     assert IMAGE.fullmatch(service["image"]), service["image"]
     assert service.get("user", "10001:10001").split(":")[0] not in {"0", "root"}
-    assert (service["pids_limit"], service["mem_limit"], service["init"]) == (64, "2g", True)
+    assert service["pids_limit"] == (512 if name == "grafana" else 64)
+    assert (service["mem_limit"], service["init"]) == ("2g", True)
     assert service["logging"]["options"]["max-size"]
     for forbidden in ("privileged", "cap_add", "devices", "pid", "ipc"):
         assert forbidden not in service
