@@ -13,8 +13,8 @@ still applies (see :mod:`p2p.budget`).
 
 import asyncio
 import logging
+import time
 from dataclasses import dataclass
-from time import monotonic
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 import msgspec
@@ -177,13 +177,13 @@ class Peer:
     @property
     def points(self) -> int:
         """The peer's current penalty points."""
-        self._points_until_ban.take(0, monotonic())  # Taking nothing only applies the decay.
+        self._points_until_ban.take(0, time.monotonic())  # Taking nothing only applies the decay.
         return int(BAN_POINTS - self._points_until_ban.tokens)
 
     @property
     def banned_for_s(self) -> float:
         """Seconds until the peer's ban ends, or 0 if it is not banned."""
-        return max(0.0, self._banned_until_s - monotonic())
+        return max(0.0, self._banned_until_s - time.monotonic())
 
     @property
     def excluded_for_s(self) -> float:
@@ -215,7 +215,7 @@ class Peer:
 
     def record_failure(self, error: ChannelError) -> None:
         """Record why the peer is disconnected. If the problem persists, log each reason once."""
-        now_s = monotonic()
+        now_s = time.monotonic()
         self.last_error = error.code
         self.reason = str(error)
         if self._failing_since_s is None:
@@ -229,7 +229,7 @@ class Peer:
 
     def add_penalty(self, reason: str, points: int) -> bool:
         """Add penalty points for a violation, and return whether they cause a ban."""
-        now_s = monotonic()
+        now_s = time.monotonic()
         self.traffic.dropped[reason] += 1
         self._points_until_ban.take(points, now_s)
         if self._points_until_ban.tokens > 0:

@@ -8,9 +8,9 @@ import asyncio
 import errno
 import socket
 import ssl
+import time
 from contextlib import suppress
 from threading import Thread
-from time import monotonic
 from typing import TYPE_CHECKING, Final
 
 from p2p.addresses import join_host_port
@@ -69,7 +69,7 @@ async def accept_connections(
                 continue
             address = join_host_port(remote[0], remote[1])
             source = source_of(remote[0])
-            if not owner.handshake_limiter.admit(source, monotonic()):
+            if not owner.handshake_limiter.admit(source, time.monotonic()):
                 sock.close()
                 owner.count_rejection("tls_handshake_rate_limited", address)
                 continue

@@ -20,10 +20,10 @@ both cases the transactions are never decoded, so overload costs little CPU time
 """
 
 import asyncio
+import time
 from collections import Counter, deque
 from collections.abc import Callable, Hashable, Sequence
 from itertools import islice
-from time import monotonic
 from typing import Final
 
 from consensus.ports import PeerId
@@ -87,7 +87,7 @@ class WasteBudget:
     def __init__(self) -> None:
         self._debts: dict[Hashable, float] = {}
         self._total_debt = 0.0
-        self._forgiven_s = monotonic()
+        self._forgiven_s = time.monotonic()
 
     def charge(self, source: Hashable, weight: int) -> None:
         """Add wasted weight to a source's debt."""
@@ -111,7 +111,7 @@ class WasteBudget:
 
     def _forgive(self) -> None:
         """Reduce the debts by ``WASTE_PER_S`` in total for each second since the last reduction."""
-        elapsed_s = monotonic() - self._forgiven_s
+        elapsed_s = time.monotonic() - self._forgiven_s
         if elapsed_s < WASTE_INTERVAL_S:
             return
         self._forgiven_s += elapsed_s
@@ -159,7 +159,7 @@ class AdmissionControl:
         Returns:
             The request that collects the results, and the batch with its transactions.
         """
-        now_s = monotonic()
+        now_s = time.monotonic()
         # A retry is recognized by its last transaction. Transactions are served in order, so the
         # last one is among the rejected ones even if the earlier request was admitted in part.
         retry_s = self._retry_times_s.pop(hash(wires[-1]), None)
@@ -187,7 +187,7 @@ class AdmissionControl:
             self.local.reserve(batch)
         if batch.is_reserved:
             self.local.schedule(batch)
-        elif batch.queued and monotonic() < request.deadline_s:
+        elif batch.queued and time.monotonic() < request.deadline_s:
             self._wait(request, batch)
         else:
             while batch.queued:
@@ -243,7 +243,7 @@ class AdmissionControl:
                 # The request made progress and the mempool still has room, so extend its deadline.
                 # The request is delayed only by limits that apply to it alone, such as its sender's
                 # quota. Rejecting it would leave the network idle until the client retries.
-                deadline_s = min(monotonic() + WAIT_S, request.arrived_s + WAIT_S_MAX)
+                deadline_s = min(time.monotonic() + WAIT_S, request.arrived_s + WAIT_S_MAX)
                 request.deadline_s = max(request.deadline_s, deadline_s)
             if must_wait:
                 self._wait(request, batch)
@@ -257,7 +257,7 @@ class AdmissionControl:
         # If the whole turn certainly fits into the mempool, no transaction needs its own check.
         has_room = mempool.has_ample_room(batch.unverified_weight + TURN_WEIGHT)
         # The token bucket demands a wait only while the rate exceeds KNOWN_GOSSIP_PER_S.
-        checks_ids = self._known_gossip.wait_s(monotonic()) > 0
+        checks_ids = self._known_gossip.wait_s(time.monotonic()) > 0
         served = 0
         while queued and served < TURN_WEIGHT:
             submission = queued.popleft()
@@ -283,7 +283,7 @@ class AdmissionControl:
             rejection = SOURCE_PAUSED if is_paused else self._capacity_rejection(queued[0])
             if rejection is None:
                 served += begin(queued.popleft())
-            elif monotonic() < request.deadline_s:
+            elif time.monotonic() < request.deadline_s:
                 return served, True
             else:
                 self._reject(queued.popleft(), rejection)
@@ -350,7 +350,7 @@ class AdmissionControl:
 
     def on_known_gossip(self, weight: int) -> None:
         """Record the work for a gossiped transaction that was already known."""
-        self._known_gossip.take(weight, monotonic())
+        self._known_gossip.take(weight, time.monotonic())
 
     def charge_waste(self, batch: Batch, weight: int) -> None:
         """Charge the source of a batch for validating a transaction that was not admitted."""
@@ -370,7 +370,7 @@ class AdmissionControl:
         if len(self._retry_times_s) > RETRY_TIMES_MAX:
             newer_half = islice(self._retry_times_s.items(), RETRY_TIMES_MAX // 2, None)
             self._retry_times_s = dict(newer_half)
-        self._retry_times_s[hash(submission.wire)] = monotonic() + RETRY_AFTER_S
+        self._retry_times_s[hash(submission.wire)] = time.monotonic() + RETRY_AFTER_S
         result = SubmitResult(
             id=None,
             status="rejected",

@@ -1,9 +1,9 @@
 """Runs long background work on the event loop, in short slices of time with pauses between them."""
 
 import asyncio
+import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, nullcontext
-from time import perf_counter
 from typing import Final
 
 SLICE_S: Final = 0.002
@@ -26,5 +26,5 @@ async def run_with_pauses(
 
 def _run_slice(steps: Iterator[None]) -> bool:
     """Run steps for one slice of time, and return whether more may remain."""
-    deadline_s = perf_counter() + SLICE_S
-    return any(perf_counter() >= deadline_s for _ in steps)
+    deadline_s = time.perf_counter() + SLICE_S
+    return any(time.perf_counter() >= deadline_s for _ in steps)

@@ -4,9 +4,9 @@ A peer may connect if it is listed in the configuration or in a member file, or 
 the current or a scheduled validator set.
 """
 
+import time
 from collections.abc import Container, Iterator, Sequence
 from contextlib import contextmanager
-from time import thread_time
 from typing import Final
 
 from consensus.ports import PeerId
@@ -60,9 +60,9 @@ class PeerManager:
     @contextmanager
     def charging(self, peer: PeerId) -> Iterator[None]:
         """Charge the CPU time of a ``with`` block to a peer's budget. The block must not await."""
-        started_s = thread_time()
+        started_s = time.thread_time()
         yield
-        self._network.charge(peer, thread_time() - started_s)
+        self._network.charge(peer, time.thread_time() - started_s)
 
     def penalize(self, peer: PeerId, reason: str) -> None:
         """Penalize a peer for sending invalid data."""

@@ -4,11 +4,11 @@ It also keeps the timings of recent blocks and a short throughput history for th
 """
 
 import asyncio
+import time
 from collections import OrderedDict, deque
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from time import monotonic
 from typing import Final
 from weakref import WeakValueDictionary
 
@@ -99,7 +99,7 @@ class Progress:
                 on this node.
         """
         self.height = height
-        self.advanced_s = monotonic()
+        self.advanced_s = time.monotonic()
         times = self._times.get(height)
         if times is not None:
             times.executed_ms = time_ms

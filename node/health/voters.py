@@ -13,9 +13,9 @@ validator (protocol section 9.6 and ADR 0046).
 Reports are unverified. They affect only the health signals, and never consensus.
 """
 
+import time
 from collections import Counter
 from collections.abc import Iterable
-from time import monotonic
 from typing import Final, NamedTuple
 
 from consensus.epochs import Replica
@@ -109,7 +109,7 @@ class VoterTracker:
         self._reports: dict[PeerId, HealthReport] = {}
         """The latest report of each connected peer."""
         self._own_report: HealthReport | None = None
-        self._period_start_s = monotonic()
+        self._period_start_s = time.monotonic()
         self._period_voters: set[PeerId] = set()
         """The peers that have voted for a block in the current voting period."""
         self._missed_periods: Counter[PeerId] = Counter()
@@ -153,7 +153,7 @@ class VoterTracker:
 
     def end_period_if_due(self) -> None:
         """End the voting period once a quorum has voted, and note the validators that have not."""
-        if monotonic() - self._period_start_s < VOTING_PERIOD_S_MIN:
+        if time.monotonic() - self._period_start_s < VOTING_PERIOD_S_MIN:
             return
         validators = self._replica.config.validators
         # A node does not receive its own votes, so it assumes that it has voted.
@@ -164,7 +164,7 @@ class VoterTracker:
             if peer not in self._period_voters:
                 self._missed_periods[peer] += 1
         self._period_voters.clear()
-        self._period_start_s = monotonic()
+        self._period_start_s = time.monotonic()
 
     def sources(self) -> list[Source]:
         """Return the peers that are closest to the validators, or nothing if none has a path.

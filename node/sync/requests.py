@@ -5,10 +5,10 @@ time spent on responding to it (see :mod:`p2p.budget`), and the peers are served
 """
 
 import asyncio
+import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from time import monotonic
 from typing import Final
 
 from consensus.ports import PeerId
@@ -72,7 +72,7 @@ class RequestQueue:
             del self._queues[peer]
         # The peer is charged for elapsed time rather than CPU time, because a read from the disk
         # also blocks the event loop.
-        started_s = monotonic()
+        started_s = time.monotonic()
         with self._cpu_timers.measure("gossip"):
             self._network.send(peer, self._respond(request), priority=Priority.FETCH)
-        self._network.charge(peer, monotonic() - started_s)
+        self._network.charge(peer, time.monotonic() - started_s)

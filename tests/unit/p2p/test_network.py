@@ -178,7 +178,7 @@ async def test_a_broadcast_reaches_all_peers_that_are_not_excluded(lab: Lab) -> 
 async def test_a_peer_is_banned_when_its_penalty_points_reach_the_limit(
     lab: Lab, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("p2p.peers.monotonic", lambda: 1000.0)  # Points and bans do not expire.
+    monkeypatch.setattr("time.monotonic", lambda: 1000.0)  # Points and bans do not expire.
     first, second = await lab.start_pair()
     first.network.penalize(second.id, "wrong_block", 60)
     assert first.peer(second.id).points == 60
@@ -351,7 +351,7 @@ async def test_a_flood_is_read_at_the_rate_limit(lab: Lab, monkeypatch: pytest.M
     rate = 400.0
     burst = 50.0
     elapsed_s = 0.0
-    monkeypatch.setattr("p2p.channel.monotonic", lambda: 1000.0 + elapsed_s)
+    monkeypatch.setattr("time.monotonic", lambda: 1000.0 + elapsed_s)
     flood = GetBlock(1, Digest(bytes(32)))
     lab.set_limits(
         messages_per_s=rate,

@@ -43,8 +43,7 @@ class Harness:
         self.now_ms = GENESIS_TIME_MS
         self.monotonic_s = 1000.0
         """The monotonic clock of the code under test. Only the test advances it."""
-        for module in (control, pipeline):
-            monkeypatch.setattr(module, "monotonic", lambda: self.monotonic_s)
+        monkeypatch.setattr("time.monotonic", lambda: self.monotonic_s)
         self.published: list[tuple[list[bytes], PeerId | None]] = []
         self.penalties: list[str] = []
         self.mempool_sizes: list[int] = []

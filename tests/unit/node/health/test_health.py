@@ -246,7 +246,7 @@ async def test_an_idle_observer_learns_of_a_stall_from_its_validator(
 ) -> None:
     connect(observer, members(observer)[0], is_stalled=True)
     later_s = monotonic() + 3600
-    monkeypatch.setattr(readiness, "monotonic", lambda: later_s)
+    monkeypatch.setattr("time.monotonic", lambda: later_s)
     await assert_state(observer, "stalled", reads=True, stalled=True)
     connect(observer, members(observer)[0])
     await assert_state(observer, "ready", reads=True)
@@ -388,7 +388,7 @@ async def test_a_validator_that_alone_wants_an_empty_block_reports_no_stall(
     engine_status = replace(validator.replica.status(), active=True, votes={VoteKind.NULLIFY: (0,)})
     monkeypatch.setattr(validator.replica, "status", lambda: engine_status)
     clock = Mock(return_value=monotonic() + 3600)
-    monkeypatch.setattr(readiness, "monotonic", clock)
+    monkeypatch.setattr("time.monotonic", clock)
     await assert_state(validator, "ready", reads=True)
     engine_status = replace(engine_status, view=View(5))  # Now the whole network is failing.
     clock.return_value += 3600
@@ -402,7 +402,7 @@ async def test_inadmissible_transactions_neither_cause_nor_hide_a_stall(
     node = make_observer(chain)
     connect(node, members(node)[0])
     clock = Mock(return_value=monotonic())
-    monkeypatch.setattr(readiness, "monotonic", clock)
+    monkeypatch.setattr("time.monotonic", clock)
 
     def add_payment(signer: str) -> None:
         payment = chain.transaction("gov-1", pay("bob", 1), signers=[signer])

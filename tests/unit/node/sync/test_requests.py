@@ -1,6 +1,7 @@
 """A peer's requests are served within its CPU budget, on real connections."""
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
@@ -27,10 +28,9 @@ async def test_a_flood_of_requests_uses_only_its_senders_budget(
         served.append(request.request_id)
         return BlockResponse(request.request_id, None)
 
-    monkeypatch.setattr("node.sync.requests.monotonic", lambda: work_s)
-    monkeypatch.setattr("p2p.network.monotonic", lambda: now_s)
-    monkeypatch.setattr("p2p.channel.monotonic", lambda: now_s)
-    monkeypatch.setattr("p2p.channel.thread_time", lambda: 0.0)
+    monkeypatch.setattr("node.sync.requests.time", SimpleNamespace(monotonic=lambda: work_s))
+    monkeypatch.setattr("time.monotonic", lambda: now_s)
+    monkeypatch.setattr("time.thread_time", lambda: 0.0)
     lab.set_limits(heartbeat_s=NEVER_S)
     node, quiet = await lab.start_pair()
     _, busy = await lab.attach_raw_peer(node)
