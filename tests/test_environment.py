@@ -206,6 +206,7 @@ def test_setup_rejects_an_interpreter_that_does_not_work(project: Path, interpre
     ("platform", "program", "advice"),
     [
         ("Linux x86_64", "python3", "uv python install 3.14"),
+        ("Linux x86_64", "python3.14", "python3.14-venv"),
         ("Linux x86_64", "pyenv", "pyenv install --skip-existing 3.14"),
         ("Darwin arm64", "python3", "brew install python@3.14"),
         ("Darwin x86_64", "pyenv", "use Docker Compose"),
@@ -215,8 +216,9 @@ def test_setup_says_in_one_line_how_to_get_python(
     project: Path, platform: str, program: str, advice: str, tmp_path: Path
 ) -> None:
     write_program(tmp_path / program, "exit 1")
-    choice = ("PYTHON=", f"PLATFORM={platform}", f"CANDIDATES={tmp_path}/python3")
-    run = make(project, *choice, PATH=f"{tmp_path}:/usr/bin:/bin")
+    for name in ("make", "sed", "find", "ls", "uname"):  # The machine's Pythons are left out.
+        (tmp_path / name).symlink_to(str(shutil.which(name)))
+    run = make(project, "PYTHON=", f"PLATFORM={platform}", PATH=str(tmp_path))
     ours, _of_make = run.stderr.splitlines()
     assert advice in ours
 
