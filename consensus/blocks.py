@@ -1,10 +1,10 @@
 """The tree of unfinalized blocks, rooted at the highest finalized block.
 
-The result of validating a block is its *verdict*: VALID, INVALID, or NOT_YET if validation must be
-tried again later. A block is validated only after its parent. A VALID block therefore always has a
-path of VALID ancestors down to the root, and checking one block is enough to know that its whole
-path is valid. The tree holds only headers. The block bodies are held by the *driver*, the node's
-code that runs the consensus engine and performs its I/O.
+The result of validating a block is its *verdict*: VALID, INVALID, MISSING if its body has to be
+fetched, or NOT_YET if validation must be tried again later. A block is validated only after its
+parent. A VALID block therefore always has a path of VALID ancestors down to the root, and checking
+one block is enough to know that its whole path is valid. The tree holds only headers. The block
+bodies are held by the *driver*, the node's code that runs the engine and performs its I/O.
 
 An epoch starts from its *base block* and ends with a *boundary block*, which names the next
 validator set and is the base block of the next epoch. A block is *certified* in a view if it has a
@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from consensus.messages import Certificate
-from consensus.ports import PeerId, Verdict
+from consensus.ports import Outline, Verdict
 from consensus.rules import is_boundary
 from ledger.block import Header
 from ledger.validators import VoteKind
@@ -47,8 +47,6 @@ class KnownBlock:
     """The monotonic time at which this node learned of the block."""
     payload: bytes | None = None
     """The payload of the proposal, or None if the driver has the full block."""
-    source: PeerId | None = None
-    """The peer that sent the proposal, or None if the block did not come from a peer's proposal."""
     parent_view: View | None = None
     """The view of the parent certificate. It is None until that certificate has been checked, and
     for a block that was loaded from disk."""
@@ -64,13 +62,20 @@ class KnownBlock:
     """The block's own finalization, which must be stored with it. A node that is far behind prunes
     the certificates of the block's view before the block is valid."""
 
+    @property
+    def outline(self) -> Outline | None:
+        """The block as it was proposed, or None if the engine has no payload for it."""
+        if self.payload is None:
+            return None
+        return Outline(self.header, self.payload, self.parent_certificate)
+
 
 class Gap(NamedTuple):
     """A missing block on the path from a given block down to the finalized block."""
 
     block_hash: Digest
-    height: Height | None
-    """The height of the missing block, or None if only its hash is known."""
+    outline: Outline | None = None
+    """The block's proposal, if only transactions are missing."""
 
 
 class Unvalidated(NamedTuple):
@@ -154,7 +159,7 @@ class BlockTree:
 
             * :class:`Unvalidated`: a block that is INVALID, or that is next to be validated
               because its parent is valid.
-            * :class:`Gap`: a block that is missing.
+            * :class:`Gap`: a block that is missing, or whose body is.
             * None: the walk reached the finalized height without meeting the root, so the given
               block conflicts with the finalized chain.
         """
@@ -162,12 +167,10 @@ class BlockTree:
         while True:
             block = self._blocks.get(block_hash)
             if block is None:
-                if child is None:
-                    return Gap(block_hash, height=None)
-                height = Height(child.header.height - 1)
-                if height <= self.final.height:
-                    return None
-                return Gap(block_hash, height)
+                is_height_final = child is not None and child.header.height - 1 <= self.final.height
+                return None if is_height_final else Gap(block_hash)
+            if block.verdict is Verdict.MISSING:
+                return Gap(block_hash, block.outline)
             if block.verdict is Verdict.INVALID or self.is_valid(block.header.parent_hash):
                 return Unvalidated(block_hash, block)
             child = block

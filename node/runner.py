@@ -11,15 +11,13 @@ Start reading at :meth:`ConsensusRunner.run`.
 import asyncio
 import json
 import logging
-from collections.abc import Container, Sequence
+from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
 from msgspec.structs import asdict
 
 from consensus import ports
 from consensus.epochs import Replica
-from consensus.messages import Certificate
-from ledger.validators import VoteKind
 from ledger.values import Epoch, View
 from node.admission.pipeline import Admission
 from node.blocks.block_size import BlockSizer
@@ -73,7 +71,6 @@ class ConsensusRunner:
         fetcher: Fetcher,
         evidence: EvidencePool,
         spawn: Spawn,
-        spawned_keys: Container[object],
     ) -> None:
         """Connect the driver to the components that carry out the engine's effects.
 
@@ -89,8 +86,7 @@ class ConsensusRunner:
             block_validator: Validates proposed and fetched blocks.
             fetcher: Fetches the blocks that the engine lacks.
             evidence: Stores and relays conflicting votes.
-            spawn: Starts the tasks that validate and fetch blocks.
-            spawned_keys: The keys of those tasks that are still running.
+            spawn: Starts the tasks that validate blocks.
         """
         self._driver = driver
         self.halt_reason: str | None = None
@@ -106,12 +102,9 @@ class ConsensusRunner:
         self._fetcher = fetcher
         self._evidence = evidence
         self._spawn = spawn
-        self._spawned_keys = spawned_keys
         self._input_posted = asyncio.Event()
         self._timers: dict[ports.Timer | str, asyncio.TimerHandle] = {}
         self._pending_proposal: _PendingProposal | None = None
-        self._abandoned_validation: ports.RequestValidation | None = None
-        """The latest validation of a proposal that was stopped because its view was nullified."""
 
     @property
     def _replica(self) -> Replica:
@@ -154,21 +147,13 @@ class ConsensusRunner:
                     self._pending_proposal = _PendingProposal(effect, replica.epoch, replica.view)
                     self.propose_when_due()
                 case ports.RequestValidation():
-                    self._start_validation(effect)
-                case ports.Store(certificates):
-                    # `prepare_write` has already taken care of storing them.
-                    for certificate in certificates:
-                        self._on_certificate(certificate)
-                case ports.FetchBlock(block_hash):
-                    # A running validation already fetches the parts of the block that are missing.
-                    if ("validate", block_hash) not in self._spawned_keys:
-                        self._spawn(("block", block_hash), self._fetcher.fetch_block(effect))
+                    self._spawn(("validate", effect.block_hash), self._validate(effect))
+                case ports.FetchBlock():
+                    self._fetcher.fetch_block(effect)
+                case ports.CancelFetch(block_hash):
+                    self._fetcher.cancel(block_hash)
                 case ports.FetchChain():
-                    # The target is a certificate which proves that later blocks exist. A fetch
-                    # without one relies on a peer's unproven claim to be ahead. Such a fetch has a
-                    # different key, so that it cannot keep a fetch with a target from starting.
-                    key = "claimed chain" if effect.target is None else "certified chain"
-                    self._spawn(key, self._fetcher.fetch_chain(effect))
+                    self._fetcher.fetch_chain(effect)
                 case ports.Finalize():
                     self._driver.finalize(effect)
                 case ports.ReportEvidence(first, second):
@@ -209,28 +194,6 @@ class ConsensusRunner:
             self._network.flush_gossip()
             self._driver.build(pending.request)
         self._pending_proposal = None
-
-    def _start_validation(self, request: ports.RequestValidation) -> None:
-        abandoned = self._abandoned_validation
-        if abandoned is not None and abandoned.block_hash == request.block_hash:
-            self._abandoned_validation = None
-        self._spawn(("validate", request.block_hash), self._validate(request))
-
-    def _on_certificate(self, certificate: Certificate) -> None:
-        """Stop or resume the validation of a proposal, depending on the certificate's kind.
-
-        When a view is nullified, its proposal is abandoned, because a faulty leader could otherwise
-        keep this node busy during the next leader's view. A block for which a quorum has voted is
-        still needed, however. It is exempt if it is the engine's ``tip`` (the highest notarized or
-        finalized block), and its validation resumes if its certificate arrives later.
-        """
-        abandoned = self._abandoned_validation
-        if certificate.kind is VoteKind.NULLIFY:
-            request = self._fetcher.abandon_proposal(certificate.view, unless=self._replica.tip)
-            self._abandoned_validation = request or abandoned
-        elif abandoned is not None and abandoned.block_hash == certificate.value.block_hash:
-            # The engine would also repeat its request, but only at its next retry.
-            self._start_validation(abandoned)
 
     async def _validate(self, request: ports.RequestValidation) -> None:
         # If the block's time is slightly too far ahead of the local clock, wait until it is valid.

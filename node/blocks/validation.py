@@ -3,16 +3,17 @@
 The consensus engine checks the rules that need only headers and certificates. This module checks
 the rules that need a clock, execution results or transactions (``docs/protocol.md``): the block's
 time (rule V2), its state and history roots (V3), its next validator set (V5) and its body (V6). A
-block is valid, invalid, or cannot be validated yet (``NOT_YET``). CPU time spent on collecting and
-checking its transactions is recorded under the stage name ``resolve``.
+block is valid, invalid, incomplete (``MISSING``), or cannot be validated yet (``NOT_YET``). CPU
+time spent on collecting and checking its transactions is recorded under the stage name ``resolve``.
 
 A proposal does not contain its transactions. Its payload lists their wire hashes. The node looks
-up the transactions in its mempool and fetches the missing ones. The payload of a *boundary block*,
-the last block of an epoch, is the next validator set instead.
+up the transactions in its mempool, and waits briefly for gossip. Validation never asks a peer for
+anything: the engine fetches an incomplete block like any other that it lacks. The payload of a
+*boundary block*, the last block of an epoch, is the next validator set instead.
 """
 
 import logging
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Final, cast
 
 from consensus.messages import Proposal
@@ -20,7 +21,6 @@ from consensus.ports import RequestValidation, Verdict
 from ledger.block import Header, transactions_root
 from ledger.block_rules import UsedIds, validate_body
 from ledger.errors import LedgerError
-from ledger.transaction import DecodedTransaction
 from ledger.values import DIGEST_BYTES, ZERO_DIGEST, Digest
 from node.blocks.pool import BlockPool, PoolBlock, assemble
 from node.core.epochs import decode_validators, validate_next_validators
@@ -35,12 +35,15 @@ CLOCK_WAIT_MS_MAX: Final = 2_000
 further ahead, the verdict is ``NOT_YET`` and the engine retries. The engine's retry interval is
 shorter than this limit, so some retry happens when the remaining wait is within the limit."""
 
-FetchTransactions = Callable[
-    [RequestValidation, Mapping[int, Digest]], Awaitable[dict[Digest, DecodedTransaction]]
-]
-"""Takes a proposal and the wire hashes of its missing transactions, keyed by index in the block.
-Fetches and verifies these transactions, and returns those that it obtained, keyed by wire hash.
-Raises ``LedgerError`` if a transaction is invalid."""
+GOSSIP_PAUSE_S: Final = 0.03
+"""The wait for a proposal's transactions ends when none has arrived for this long. A proposal can
+overtake the gossip, and an immediate request would transfer the transactions twice."""
+GOSSIP_AGE_S_MAX: Final = 0.5
+"""The age of a proposal after which arriving transactions no longer extend the wait. The age counts
+from the proposal's arrival, so the waits for a run of blocks do not add up."""
+
+type WaitForGossip = Callable[[Iterable[Digest], float, float], Awaitable[None]]
+"""The signature of ``Admission.wait_until_pending``."""
 
 log = logging.getLogger("blocks")
 
@@ -48,17 +51,17 @@ log = logging.getLogger("blocks")
 class BlockValidator:
     """Validates proposed blocks."""
 
-    def __init__(self, core: Core, pool: BlockPool, fetch_transactions: FetchTransactions) -> None:
+    def __init__(self, core: Core, pool: BlockPool, wait_for_gossip: WaitForGossip) -> None:
         """Create a validator of blocks.
 
         Args:
             core: The shared state of the node.
             pool: Holds the ancestors of proposed blocks, and receives blocks with a valid body.
-            fetch_transactions: Obtains the transactions of a proposal that are not in the mempool.
+            wait_for_gossip: Waits for the transactions of a proposal that are not in the mempool.
         """
         self._core = core
         self._pool = pool
-        self._fetch_transactions = fetch_transactions
+        self._wait_for_gossip = wait_for_gossip
 
     def clock_wait_ms(self, header: Header) -> int:
         """Return how long the caller should wait before it calls :meth:`validate` (rule V2).
@@ -86,7 +89,7 @@ class BlockValidator:
         try:
             block = self._pool.get(request.block_hash) or await self._assemble(request)
             if block is None:
-                return Verdict.NOT_YET
+                return Verdict.MISSING
             if not block.is_validated:
                 with self._core.cpu_timers.measure("resolve"):
                     self._validate_body(block)
@@ -100,7 +103,7 @@ class BlockValidator:
             )
             return Verdict.INVALID
         if verdict is Verdict.NOT_YET:
-            # Execution may have caught up during the fetch. Check again now, because the engine was
+            # Execution may have caught up during the wait. Check again now, because the engine was
             # already notified of that progress and would otherwise wait for its retry timer.
             return self._validate_execution_results(header)
         return verdict
@@ -138,11 +141,13 @@ class BlockValidator:
         if is_boundary:  # It has no transactions, and its payload is the next validator set.
             return assemble(request.block_hash, header, certificate, [], decode_validators(payload))
         with self._core.cpu_timers.measure("resolve"):
-            hashes = _split_hashes(payload)
+            hashes = split_hashes(payload)
             found = self._core.mempool.find(hashes)
-            missing = {index: digest for index, digest in enumerate(hashes) if digest not in found}
+            missing = [digest for digest in hashes if digest not in found]
         if missing:
-            found |= await self._fetch_transactions(request, missing)
+            limit_s = max(GOSSIP_PAUSE_S, GOSSIP_AGE_S_MAX - request.age_ms / 1000)
+            await self._wait_for_gossip(missing, GOSSIP_PAUSE_S, limit_s)
+            found |= self._core.mempool.find(missing)
             fetched_meanwhile = self._pool.get(request.block_hash)
             if fetched_meanwhile is not None:
                 return fetched_meanwhile
@@ -179,7 +184,7 @@ def payload_matches_header(payload: bytes, header: Header) -> bool:
     """
     is_boundary = header.next_validator_set_hash != ZERO_DIGEST
     if not is_boundary:
-        return transactions_root(_split_hashes(payload)) == header.transactions_root
+        return transactions_root(split_hashes(payload)) == header.transactions_root
     try:
         validate_next_validators(header, decode_validators(payload))
     except LedgerError:
@@ -187,6 +192,7 @@ def payload_matches_header(payload: bytes, header: Header) -> bool:
     return True
 
 
-def _split_hashes(payload: bytes) -> list[Digest]:
+def split_hashes(payload: bytes) -> list[Digest]:
+    """Return the wire hashes that the payload of an ordinary block lists."""
     hashes = [payload[i : i + DIGEST_BYTES] for i in range(0, len(payload), DIGEST_BYTES)]
     return cast("list[Digest]", hashes)

@@ -1,4 +1,4 @@
-"""Fetches missing transactions and blocks from peers, and serves the same requests from peers.
+"""Fetches missing blocks from peers, and serves the same requests from peers.
 
 - ``fetches`` has the state machines that choose peers and verify their responses, without I/O.
 - ``fetcher`` runs those state machines over the network.

@@ -110,7 +110,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         self._errors.append(error)
         self.stop()
 
-    def run_in_executor(  # type: ignore[override]
+    def run_in_executor(
         self, executor: object, job: Callable[..., object], *arguments: object
     ) -> asyncio.Future[Any]:
         """Run a worker's jobs on the loop, in order, each at the end of a random duration."""

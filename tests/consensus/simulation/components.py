@@ -2,16 +2,15 @@
 
 Storage, execution and block handling are production code, built as ``node.node`` builds them but
 without threads and sockets. Only the disk is simulated. When the validation of a block needs
-transactions from peers, it is suspended on :class:`MissingTransactions` until they are fetched.
+transactions that are not pending, it is suspended on :class:`GossipWait`.
 """
 
 from collections import deque
-from collections.abc import Generator, Mapping, Sequence
+from collections.abc import Generator, Iterable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING
 
 from consensus.messages import Certificate
-from consensus.ports import RequestValidation
 from ledger.block import Block
 from ledger.errors import LedgerError
 from ledger.execution import AdmissionRules, BlockExecution, BlockOutcome
@@ -39,9 +38,6 @@ NONCE_BYTES = 16
 
 _NO_MEASUREMENT = nullcontext()
 
-FoundTransactions = dict[Digest, DecodedTransaction]
-"""Transactions by wire hash."""
-
 
 class DisabledCpuTimers(CpuTimers):
     """Timers that measure nothing. Real ones would take a tenth of a simulation's run time."""
@@ -51,16 +47,14 @@ class DisabledCpuTimers(CpuTimers):
         return _NO_MEASUREMENT
 
 
-class MissingTransactions:
-    """An awaitable that suspends a validation until its missing transactions are fetched."""
+class GossipWait:
+    """An awaitable that suspends a validation while gossip may bring its missing transactions."""
 
-    def __init__(self, request: RequestValidation, missing: Mapping[int, Digest]) -> None:
-        self.request = request
-        self.missing = missing
-        """Wire hash of each missing transaction, by its index in the block."""
+    def __init__(self, _wire_hashes: Iterable[Digest], pause_s: float, _limit_s: float) -> None:
+        self.pause_ms = round(pause_s * 1000)
 
-    def __await__(self) -> Generator[MissingTransactions, FoundTransactions, FoundTransactions]:
-        return (yield self)
+    def __await__(self) -> Generator[GossipWait]:
+        yield self
 
 
 class Home(Database):
@@ -119,9 +113,7 @@ class NodeComponents:
             lambda digest, height: self.driver.replica.must_retain(digest, height)
         )
         self.fetch_context = FetchContext(core=core, pool=self.pool, peers=process.fetcher)
-        self.block_validator = BlockValidator(
-            core, self.pool, fetch_transactions=MissingTransactions
-        )
+        self.block_validator = BlockValidator(core, self.pool, wait_for_gossip=GossipWait)
         self.sync_server = SyncServer(core, self.pool)
         self.final_blocks: deque[tuple[PoolBlock, Certificate | None]] = deque()
         """Finalized blocks that are queued for execution, with their certificates."""

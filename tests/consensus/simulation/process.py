@@ -27,21 +27,19 @@ from node.blocks.executor import block_batch
 from node.blocks.pool import PoolBlock
 from node.blocks.validation import has_valid_payload
 from node.node import HOUSEKEEPING_S
-from node.sync.fetcher import GOSSIP_GRACE_S
 from node.sync.fetches import (
+    REQUEST_TIMEOUT_MS,
     BlockFetch,
     ChainFetch,
     Fetch,
     PeerRequest,
-    TransactionFetch,
 )
 from p2p.messages import GetBlock, GetChain, GetTransactions, Message, Response, TransactionBatch
 from storage.errors import StoreCorrupt
 from storage.kv import Batch
 from tests.consensus.simulation.checker import Violation
 from tests.consensus.simulation.components import (
-    FoundTransactions,
-    MissingTransactions,
+    GossipWait,
     NodeComponents,
 )
 from tests.consensus.simulation.hardware import Disk
@@ -97,9 +95,7 @@ HOUSEKEEPING_MS: Final = round(HOUSEKEEPING_S * 1000)
 """Interval at which buffered certificates are written and old transactions are gossiped again."""
 
 
-GOSSIP_GRACE_MS: Final = round(GOSSIP_GRACE_S * 1000)
-
-Validation = Coroutine[MissingTransactions, FoundTransactions | None, Verdict]
+Validation = Coroutine[GossipWait, None, Verdict]
 
 
 class Process:
@@ -292,12 +288,11 @@ class Process:
                 self._validating.add(effect.block_hash)
                 wait_ms = components.block_validator.clock_wait_ms(effect.header)
                 self.after(wait_ms + self._processing_delay_ms(), self._validate, effect)
-            # A block that is being validated is not fetched whole, because validation fetches only
-            # its missing transactions.
-            case ports.FetchBlock() if effect.block_hash not in self._validating:
+            case ports.FetchBlock():
                 world.coverage["block fetched by hash"] += 1
-                fetch = BlockFetch(components.fetch_context, effect, self.now_ms())
-                self.fetcher.start(effect.block_hash, fetch)
+                self.fetcher.start_block_fetch(effect)
+            case ports.CancelFetch():
+                self.fetcher.cancel(effect.block_hash)
             case ports.FetchChain():
                 world.coverage["chain segment fetched"] += 1
                 self.fetcher.start_chain_fetch(effect)
@@ -365,47 +360,21 @@ class Process:
         return self.world.random.randint(0, limit) if limit else 0
 
     def _validate(self, effect: ports.RequestValidation) -> None:
-        # Validation is a coroutine, but it awaits only missing transactions, so it can be driven
-        # without an event loop.
+        # Validation is a coroutine, but it awaits only gossip, so it needs no event loop.
         coroutine: Validation = self.components.block_validator.validate(effect)
-        self._resume_validation(effect.block_hash, coroutine, lambda: coroutine.send(None))
+        self._resume_validation(effect.block_hash, coroutine)
 
-    def _resume_validation(
-        self, digest: Digest, validation: Validation, resume: Callable[[], MissingTransactions]
-    ) -> None:
-        """Run a validation until it finishes or needs missing transactions."""
+    def _resume_validation(self, digest: Digest, validation: Validation) -> None:
+        """Run a validation until it finishes or waits for gossip."""
         try:
-            suspended = resume()
+            wait = validation.send(None)
         except StopIteration as stop:
             self._validating.discard(digest)
             verdict: Verdict = stop.value
             self.world.coverage[f"block validated: {verdict.value}"] += 1
             self.components.driver.on_validated(digest, verdict)
-            return
-        self.world.coverage["transactions of a proposal fetched"] += 1
-        # Wait briefly before fetching, because gossip may still deliver the transactions.
-        self.after(GOSSIP_GRACE_MS, self._fetch_transactions, validation, suspended)
-
-    def _fetch_transactions(self, validation: Validation, suspended: MissingTransactions) -> None:
-        found = self.components.mempool.find(suspended.missing.values())
-        still_missing = {
-            index: item for index, item in suspended.missing.items() if item not in found
-        }
-        fetch = TransactionFetch(
-            self.components.fetch_context, suspended.request, still_missing, self.now_ms()
-        )
-
-        def resume() -> MissingTransactions:
-            try:
-                decoded = [self.components.universe.decode(wire) for wire in fetch.wires]
-            except LedgerError as error:
-                return validation.throw(error)
-            return validation.send(found | {item.wire_hash: item for item in decoded})
-
-        digest = suspended.request.block_hash
-        self.fetcher.start(
-            fetch, fetch, lambda: self._resume_validation(digest, validation, resume)
-        )
+        else:
+            self.after(wait.pause_ms, self._resume_validation, digest, validation)
 
     def _execute_later(self) -> None:
         if self.components.final_blocks and not self._is_executing:
@@ -434,7 +403,7 @@ FETCHES_MAX: Final = 2 * (BLOCK_REQUESTS_MAX + FETCH_BY_HASH_MAX) + VIEWS_AHEAD_
 
 The requests by hash count twice, because their fetches can outlive the retry or finalization at
 which the engine forgets them. The rest is one fetch for the transactions of each proposal that the
-engine keeps, and the two kinds of chain fetch."""
+engine keeps, and the chain fetch."""
 PAGE_BLOCKS: Final = 16
 """Number of blocks per chain request. It is small so that a lagging node needs several requests."""
 
@@ -450,31 +419,42 @@ class Fetcher:
         # boot uses its own range of ids, so that such a response matches no request.
         self._last_request_id = process.node.boots << 16
 
-    def start(
-        self, key: Hashable, fetch: Fetch, on_done: Callable[[], None] = lambda: None
-    ) -> None:
-        """Start a fetch, unless a fetch with the same key is already running."""
-        if key in self._tasks:
-            return
+    def _start(self, key: Hashable, fetch: Fetch) -> None:
         if len(self._tasks) >= FETCHES_MAX:
             raise Violation("I10", f"node {self._process.node.index} has too many fetches: {key}")
-
-        def finish() -> None:
-            del self._tasks[key]
-            on_done()
-
-        self._tasks[key] = FetchTask(self._process, fetch, finish)
+        self._tasks[key] = FetchTask(self._process, fetch, lambda: self._tasks.pop(key))
         self._tasks[key].poll()
+
+    def start_block_fetch(self, effect: ports.FetchBlock) -> None:
+        """Start the fetch of a block, or renew the running one."""
+        process = self._process
+        task = self._tasks.get(effect.block_hash)
+        if task is None:
+            fetch = BlockFetch(process.components.fetch_context, effect, process.now_ms())
+            self._start(effect.block_hash, fetch)
+        else:
+            assert isinstance(task.fetch, BlockFetch)
+            task.fetch.renew(effect.peers, process.now_ms())
+            task.poll()
+
+    def cancel(self, key: Hashable) -> None:
+        """End a fetch, if it is running."""
+        if (task := self._tasks.get(key)) is not None:
+            task.fetch.is_done = True
+            task.poll()
 
     def start_chain_fetch(self, effect: ports.FetchChain) -> None:
         """Start a chain fetch. As in production, one with a target replaces one without."""
-        if "certified chain" in self._tasks:
-            return
-        if effect.target is not None and "claimed chain" in self._tasks:
-            self._tasks["claimed chain"].cancel()
+        if (task := self._tasks.get("chain")) is not None:
+            assert isinstance(task.fetch, ChainFetch)
+            if effect.target is None:
+                return
+            if task.fetch.target is not None:
+                task.fetch.target = effect.target
+                return
+            self.cancel("chain")
         process = self._process
-        fetch = ChainFetch(process.components.fetch_context, effect, process.now_ms())
-        self.start("claimed chain" if effect.target is None else "certified chain", fetch)
+        self._start("chain", ChainFetch(process.components.fetch_context, effect, process.now_ms()))
 
     def send_request(self, task: FetchTask, request: PeerRequest) -> None:
         """Send a request. The task later receives the response, or None after a timeout."""
@@ -484,7 +464,7 @@ class Fetcher:
             message = replace(message, count=min(message.count, PAGE_BLOCKS))
         self._pending[self._last_request_id] = task, request.peer
         self._process.send((self._process.world.peer_indexes[request.peer],), message)
-        self._process.after(task.request_timeout_ms, self._on_timeout, self._last_request_id)
+        self._process.after(REQUEST_TIMEOUT_MS, self._on_timeout, self._last_request_id)
 
     def _on_timeout(self, request_id: int) -> None:
         if request_id in self._pending:
@@ -523,16 +503,15 @@ class Fetcher:
 class FetchTask:
     """Drives one fetch on the virtual timeline."""
 
-    def __init__(self, process: Process, fetch: Fetch, on_done: Callable[[], None]) -> None:
+    def __init__(self, process: Process, fetch: Fetch, on_done: Callable[[], object]) -> None:
         self._process = process
-        self._fetch = fetch
-        self.request_timeout_ms = fetch.request_timeout_ms
+        self.fetch = fetch
         self._on_done = on_done
         self._poll_count = 0
 
     def poll(self) -> None:
         """Send the requests that are due, and schedule the next wake-up."""
-        fetch = self._fetch
+        fetch = self.fetch
         now_ms = self._process.now_ms()
         while (request := fetch.next_request(now_ms)) is not None:
             self._process.fetcher.send_request(self, request)
@@ -542,17 +521,13 @@ class FetchTask:
         else:
             self._process.after(fetch.wake_ms - now_ms, self._on_wakeup, self._poll_count)
 
-    def cancel(self) -> None:
-        """End the fetch. It is removed at its next wake-up."""
-        self._fetch.is_done = True
-
     def _on_wakeup(self, number: int) -> None:
         if number == self._poll_count:  # No response has arrived since this wake-up was scheduled.
             self.poll()
 
     def on_response(self, peer: PeerId, response: Response | None) -> None:
         """Handle a response or a timeout. It is ignored if the fetch has already finished."""
-        fetch = self._fetch
+        fetch = self.fetch
         now_ms = self._process.now_ms()
         decode = self._process.world.universe.decode
         if fetch.is_done:

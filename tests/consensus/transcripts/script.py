@@ -85,7 +85,7 @@ class Scenario:
             (rf"([A-Z]) proposes {BLOCK}(?:, skipping ([\d, ]+))?", self._proposes),
             (rf"the application builds {BLOCK}", self._builds),
             (r"the application has nothing to build", self._builds_nothing),
-            (rf"the application finds ({NAME}) (VALID|INVALID|NOT_YET)", self._finds),
+            (rf"the application finds ({NAME}) (VALID|INVALID|MISSING|NOT_YET)", self._finds),
             (rf"([A-Z]) repeats ({NAME}) in view (\d+)", self._repeats),
             (
                 rf"([A-Z]) votes (.+?){BAD_SIGNATURE}",
@@ -118,7 +118,7 @@ class Scenario:
             (r"([A-Z]) asks for the proposal of view (\d+)", self._asks_for_proposal),
             (r"([A-Z]) asks for status", lambda x: self._deliver(x, StatusRequest(NONCE))),
             (
-                r"the application will find every block (VALID|INVALID|NOT_YET)",
+                r"the application will find every block (VALID|INVALID|MISSING|NOT_YET)",
                 self._set_auto_verdict,
             ),
             (r"the operator checks the status", list),
@@ -399,7 +399,11 @@ class Scenario:
             case ports.RequestValidation():
                 return f"request validation of {self.names[effect.block_hash]}"
             case ports.FetchBlock():
-                return f"fetch {self.names[effect.block_hash]} from {self._letters(effect.peers)}"
+                part = "" if effect.outline is None else "the rest of "
+                name = self.names[effect.block_hash]
+                return f"fetch {part}{name} from {self._letters(effect.peers)}"
+            case ports.CancelFetch():
+                return f"cancel the fetch of {self.names[effect.block_hash]}"
             case ports.FetchChain():
                 source = f" from {self._letters(effect.peers)}" if effect.target is None else ""
                 return f"fetch the chain from height {effect.first}{source}"

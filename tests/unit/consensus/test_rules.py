@@ -178,7 +178,7 @@ def test_shrinking_leaves_no_valid_block_without_its_path() -> None:
     tree.shrink(4)
     assert len(tree) == 4
     assert not any(tree.is_valid(b.hash) for b in CHAIN)
-    assert tree.find_obstacle(CHAIN[5].hash) == Gap(CHAIN[1].hash, CHAIN[1].header.height)
+    assert tree.find_obstacle(CHAIN[5].hash) == Gap(CHAIN[1].hash)
     tree.shrink(4)
     assert len(tree) == 4
 

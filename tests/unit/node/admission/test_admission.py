@@ -294,9 +294,11 @@ async def test_the_wait_for_transactions_is_extended_while_they_are_being_valida
     harness.verifier.gate.clear()
     wire = harness.wire()
     harness.admission.on_gossip(PEER, [wire])
-    waiting = asyncio.create_task(harness.admission.wait_until_pending([wire_hash(wire)], 0.001))
+    waiting = asyncio.create_task(
+        harness.admission.wait_until_pending([wire_hash(wire)], 0.001, NEVER_S)
+    )
     never_arrives = asyncio.create_task(
-        harness.admission.wait_until_pending([Digest(bytes(32))], 0.001)
+        harness.admission.wait_until_pending([Digest(bytes(32))], 0.001, NEVER_S)
     )
     await asyncio.sleep(0)
     harness.monotonic_s += 1
@@ -313,7 +315,7 @@ async def test_the_wait_for_transactions_ends_when_the_last_one_is_pending(
 ) -> None:
     wire = harness.wire()
     digest = wire_hash(wire)
-    waiting = asyncio.create_task(harness.admission.wait_until_pending([digest], NEVER_S))
+    waiting = asyncio.create_task(harness.admission.wait_until_pending([digest], NEVER_S, NEVER_S))
     await asyncio.sleep(0)
     await harness.submit_one(wire)
     async with asyncio.timeout(DEADLINE_S):
@@ -327,7 +329,9 @@ async def test_gossip_that_a_proposal_waits_for_skips_the_queue(
     """A proposal may overtake the gossip of its transactions, and the queue may be long."""
     harness.set_limits(GROUP_WEIGHT=1, SLICE_WEIGHT=1, TURN_WEIGHT=1)
     late = harness.wire()
-    waiting = asyncio.create_task(harness.admission.wait_until_pending([wire_hash(late)], NEVER_S))
+    waiting = asyncio.create_task(
+        harness.admission.wait_until_pending([wire_hash(late)], NEVER_S, NEVER_S)
+    )
     await asyncio.sleep(0)
     harness.admission.on_gossip(PEER, [*(harness.wire() for _ in range(200)), late])
     async with asyncio.timeout(DEADLINE_S):

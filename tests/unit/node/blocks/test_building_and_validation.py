@@ -1,6 +1,6 @@
 """One node's blocks are valid on other nodes, and blocks that break a rule are invalid."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 from unittest.mock import AsyncMock
@@ -58,14 +58,14 @@ class Harness:
     chain: Chain = field(default_factory=Chain)
     mempool: Mempool = field(default_factory=lambda: Mempool({}))
     now_ms: int = NOW
-    at_peers: dict[Digest, DecodedTransaction] = field(default_factory=dict)
-    """The transactions that peers deliver on request."""
-    fetches: list[Mapping[int, Digest]] = field(default_factory=list)
-    """The transactions that each fetch has requested."""
-    block_during_fetch: PoolBlock | None = None
-    """A complete block that arrives during a fetch of transactions."""
-    height_during_fetch: Height | None = None
-    """A height that is executed during a fetch of transactions."""
+    gossiped: list[DecodedTransaction] = field(default_factory=list)
+    """The transactions that arrive during a wait for gossip."""
+    waits: list[tuple[list[Digest], float]] = field(default_factory=list)
+    """The missing transactions and the time limit of each such wait."""
+    block_during_wait: PoolBlock | None = None
+    """A complete block that arrives during the wait."""
+    height_during_wait: Height | None = None
+    """A height that is executed during the wait."""
     retained: set[Digest] = field(default_factory=set)
     """The blocks that consensus still needs."""
 
@@ -80,18 +80,16 @@ class Harness:
         self.core.now_ms = lambda: TimeMs(self.now_ms)
         self.pool = BlockPool(must_retain=lambda digest, _: digest in self.retained)
         self.builder = BlockBuilder(self.core, self.pool, BlockSizer(self.core, self.pool, 0))
-        self.validator = BlockValidator(self.core, self.pool, self._fetch_transactions)
+        self.validator = BlockValidator(self.core, self.pool, self._wait)
 
-    async def _fetch_transactions(
-        self, request: RequestValidation, missing: Mapping[int, Digest]
-    ) -> dict[Digest, DecodedTransaction]:
-        self.fetches.append(missing)
-        if self.block_during_fetch is not None:
-            self.pool.add(self.block_during_fetch)
-        if self.height_during_fetch is not None:
-            self.core.progress.height = self.height_during_fetch
-        wanted = missing.values()
-        return {digest: self.at_peers[digest] for digest in wanted if digest in self.at_peers}
+    async def _wait(self, missing: Iterable[Digest], _pause_s: float, limit_s: float) -> None:
+        self.waits.append((list(missing), limit_s))
+        if self.block_during_wait is not None:
+            self.pool.add(self.block_during_wait)
+        if self.height_during_wait is not None:
+            self.core.progress.height = self.height_during_wait
+        for transaction in self.gossiped:
+            self.mempool.add(transaction, "bank", TimeMs(self.now_ms))
 
     def add_pending(self, count: int = 1, **changes: Any) -> list[DecodedTransaction]:
         changes.setdefault("until_ms", NOW + 60_000)
@@ -219,8 +217,8 @@ async def test_a_built_block_is_valid_on_another_node() -> None:
         request = RequestProposal(header.view, parent, certificate, header.proposer, True)
         built = BlockBuilder(core, leader_pool, BlockSizer(core, leader_pool, 0)).build(request)
         assert built.header is not None
-        proposal = RequestValidation(digest, built.header, built.payload, None, certificate)
-        validator = BlockValidator(core, follower_pool, fetch_transactions=AsyncMock())
+        proposal = RequestValidation(digest, built.header, built.payload, certificate)
+        validator = BlockValidator(core, follower_pool, wait_for_gossip=AsyncMock())
         assert await validator.validate(proposal) is Verdict.VALID
         assert leader_pool.require(digest).wire_block == block
         assert follower_pool.require(digest).wire_block == block
@@ -249,14 +247,16 @@ async def test_a_wrong_header_field_changes_the_verdict(
     assert await other.validate(block, **changes) is expected
 
 
-async def test_missing_transactions_are_requested_by_index(harness: Harness) -> None:
+async def test_a_block_is_missing_until_gossip_has_brought_all_its_transactions(
+    harness: Harness,
+) -> None:
     transactions = harness.add_pending(3)
     block = harness.build_block()
     other = Harness(chain=harness.chain)
     other.mempool.add(transactions[1], "bank", TimeMs(NOW))
-    assert await other.validate(block) is Verdict.NOT_YET
-    assert [sorted(missing) for missing in other.fetches] == [[0, 2]]
-    other.at_peers = {transaction.wire_hash: transaction for transaction in transactions}
+    assert await other.validate(block) is Verdict.MISSING
+    assert other.waits == [([transactions[0].wire_hash, transactions[2].wire_hash], 0.5)]
+    other.gossiped = transactions[::2]
     assert await other.validate(block) is Verdict.VALID
 
 
@@ -265,14 +265,13 @@ async def test_missing_transactions_are_requested_by_index(harness: Harness) -> 
     [({}, Verdict.VALID), ({"state_root": Digest(bytes(32))}, Verdict.INVALID)],
     ids=["agrees", "differs"],
 )
-async def test_execution_during_a_fetch_is_reflected_in_the_verdict(
+async def test_execution_during_the_wait_for_gossip_is_reflected_in_the_verdict(
     harness: Harness, changes: dict[str, Any], expected: Verdict
 ) -> None:
     """The engine learns of the execution before the verdict, and would not ask again."""
     transactions = harness.add_pending()
     block = harness.build_block()
-    other = Harness(chain=harness.chain, height_during_fetch=Height(1))
-    other.at_peers = {transaction.wire_hash: transaction for transaction in transactions}
+    other = Harness(chain=harness.chain, height_during_wait=Height(1), gossiped=transactions)
     assert await other.validate(block, executed_height=Height(1), **changes) is expected
 
 
@@ -304,13 +303,13 @@ async def test_the_transactions_of_an_invalid_block_still_count_as_work(harness:
     assert other.builder.has_work(harness.genesis_hash, View(1))
 
 
-async def test_a_block_that_arrives_complete_during_a_transaction_fetch_is_used(
+async def test_a_block_that_arrives_complete_during_the_wait_for_gossip_is_used(
     harness: Harness,
 ) -> None:
     harness.add_pending(2)
     block = harness.build_block()
     other = Harness(chain=harness.chain)
-    other.block_during_fetch = block
+    other.block_during_wait = block
     assert await other.validate(block) is Verdict.VALID
 
 

@@ -8,11 +8,12 @@ from msgspec.structs import replace
 from consensus.ports import RequestProposal, RequestValidation, Verdict
 from ledger.block import Header, block_hash
 from ledger.transaction import DecodedTransaction
-from ledger.values import Digest, TimeMs, View
+from ledger.values import TimeMs, View
 from node.blocks.block_size import BlockSizer
 from node.blocks.builder import BlockBuilder
 from node.blocks.pool import BlockPool
 from node.blocks.validation import BlockValidator
+from node.core.mempool import Mempool
 from tests.support.chain import Chain, make_header
 from tests.support.genesis import GENESIS_TIME_MS
 from tests.support.node import make_core
@@ -30,12 +31,14 @@ class Validator:
         self.core.now_ms = lambda: TimeMs(GENESIS_TIME_MS + 10_000)
         pool = BlockPool(must_retain=lambda *_: True)
         self.builder = BlockBuilder(self.core, pool, BlockSizer(self.core, pool, 0))
-        self._block_validator = BlockValidator(self.core, pool, self._fetch_transactions)
+        self._block_validator = BlockValidator(self.core, pool, self._gossip)
         self._body: Sequence[DecodedTransaction] = ()
 
-    async def _fetch_transactions(self, *_: object) -> dict[Digest, DecodedTransaction]:
-        """Act as the fetcher, and deliver the transactions of the block being validated."""
-        return {transaction.wire_hash: transaction for transaction in self._body}
+    async def _gossip(self, *_: object) -> None:
+        """Deliver the transactions of the block being validated, in place of all others."""
+        self.core.mempool = Mempool({})
+        for transaction in self._body:
+            self.core.mempool.add(transaction, "bank", self.core.now_ms())
 
     def payment(self, amount: int) -> DecodedTransaction:
         return self.chain.transaction("alice", pay("carol", amount), nonce=NONCE)

@@ -29,8 +29,8 @@ class Voter:
         self.core = make_core(self.chain)
         self.now_ms = self.chain.next_time_ms
         self.pool = BlockPool(must_retain=lambda *_: True)
-        self.fetch = AsyncMock(return_value={})
-        self.validator = BlockValidator(self.core, self.pool, self.fetch)
+        self.wait_for_gossip = AsyncMock()
+        self.validator = BlockValidator(self.core, self.pool, self.wait_for_gossip)
         self.validate = self.validator.validate
 
     def payment(self, **options: Any) -> DecodedTransaction:
@@ -66,19 +66,22 @@ def test_a_voter_waits_for_its_clock_only_if_the_block_is_due_within_two_seconds
     assert voter.validator.clock_wait_ms(header) == wait_ms
 
 
-async def test_a_block_with_wrong_roots_is_invalid_without_fetching_its_transactions() -> None:
+async def test_a_block_with_wrong_roots_is_invalid_without_waiting_for_its_transactions() -> None:
     voter = Voter()
     request = voter.request(voter.payment(), state_root=ZERO_DIGEST)
     assert await voter.validate(request) is Verdict.INVALID
-    voter.fetch.assert_not_called()
+    voter.wait_for_gossip.assert_not_called()
 
 
-async def test_missing_transactions_are_fetched_for_the_proposal_that_lists_them() -> None:
+@pytest.mark.parametrize(("age_ms", "limit_s"), [(0, 0.5), (250, 0.25), (60_000, 0.03)])
+async def test_the_wait_for_gossip_ends_when_the_proposal_is_half_a_second_old(
+    age_ms: int, limit_s: float
+) -> None:
     voter = Voter()
     payment = voter.payment()
-    request = voter.request(payment)
-    assert await voter.validate(request) is Verdict.NOT_YET
-    voter.fetch.assert_awaited_once_with(request, {0: payment.wire_hash})
+    request = replace(voter.request(payment), age_ms=age_ms)
+    assert await voter.validate(request) is Verdict.MISSING
+    voter.wait_for_gossip.assert_awaited_once_with([payment.wire_hash], 0.03, limit_s)
 
 
 async def test_without_a_payload_a_block_is_validated_once_it_is_in_the_pool() -> None:
@@ -86,7 +89,7 @@ async def test_without_a_payload_a_block_is_validated_once_it_is_in_the_pool() -
     payment = voter.payment()
     proposed = voter.request(payment)
     request = RequestValidation(proposed.block_hash, proposed.header, None, None)
-    assert await voter.validate(request) is Verdict.NOT_YET
+    assert await voter.validate(request) is Verdict.MISSING
     block = assemble(request.block_hash, request.header, None, [payment])
     voter.pool.add(block)
     assert await voter.validate(request) is Verdict.VALID
@@ -105,7 +108,7 @@ async def test_a_fetched_block_with_an_invalid_body_is_removed_from_the_pool() -
 async def test_a_valid_block_does_not_become_invalid_through_its_own_transactions() -> None:
     voter = Voter()
     payment = voter.payment()
-    voter.fetch.return_value = {payment.wire_hash: payment}
+    voter.core.mempool.add(payment, "bank", voter.now_ms)
     request = voter.request(payment)
     assert await voter.validate(request) is Verdict.VALID
     voter.core.used_ids.add_block(voter.now_ms, [payment])

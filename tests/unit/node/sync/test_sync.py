@@ -2,6 +2,8 @@
 
 import asyncio
 import dataclasses
+import gc
+import weakref
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
 from itertools import count
@@ -17,19 +19,21 @@ from consensus.ports import (
     FetchBlock,
     FetchChain,
     Input,
+    Outline,
     PeerId,
     Received,
-    RequestValidation,
+    Validated,
+    Verdict,
 )
-from ledger.block import Block
-from ledger.transaction import wire_hash
+from ledger.block import Block, block_hash, transactions_root
+from ledger.transaction import decode_transaction, wire_hash
 from ledger.validators import VoteKind
-from ledger.values import ZERO_DIGEST, Epoch, Height, StrictDecoder, TimeMs, View, encode
+from ledger.values import ZERO_DIGEST, Epoch, Height, StrictDecoder, TimeMs, encode
 from node.admission.pipeline import Admission
 from node.blocks.pool import BlockPool, PoolBlock
 from node.sync import fetcher, fetches, server
 from node.sync.fetcher import Fetcher
-from node.sync.fetches import BlockFetch, ChainFetch, FetchContext, TransactionFetch
+from node.sync.fetches import ChainFetch, FetchContext
 from node.sync.server import SyncServer
 from p2p.errors import RequestError
 from p2p.messages import (
@@ -66,6 +70,7 @@ class Harness:
     source: Chain = field(default_factory=lambda: Chain(make_network()))
     peers: dict[PeerId, Behaviour] = field(default_factory=dict)
     posted: list[Input] = field(default_factory=list)
+    requests: list[tuple[PeerId, Request]] = field(default_factory=list)
     penalties: list[tuple[PeerId, str]] = field(default_factory=list)
     verifier: InlineVerifier = field(default_factory=InlineVerifier)
     tasks: set[asyncio.Task[None]] = field(default_factory=set)
@@ -93,12 +98,18 @@ class Harness:
         self.penalties.append((peer, reason))
 
     async def _send_request(self, peer: PeerId, message: Request, timeout_s: float) -> Response:
+        self.requests.append((peer, message))
         if peer in self.unresponsive:
             await asyncio.Event().wait()
         response = self.peers[peer](message)
         if response is None:
             raise RequestError("gone")
         return response
+
+    async def finish(self) -> None:
+        """Wait until every fetch has ended."""
+        async with asyncio.timeout(DEADLINE_S):
+            await asyncio.gather(*self.tasks)
 
     def _spawn(self, _key: object, work: Coroutine[Any, Any, None]) -> None:
         self.tasks.add(asyncio.create_task(work))
@@ -125,10 +136,9 @@ class Harness:
         """Fetch the chain, asking ``liar`` first if given, and return the delivered heights."""
         if liar is not None:
             self.peers = {LIAR: liar, **self.peers}
-        async with asyncio.timeout(DEADLINE_S):
-            await self.fetcher.fetch_chain(
-                FetchChain(Height(self.core.progress.height + 1), None, (LIAR, HONEST))
-            )
+        first = Height(self.core.progress.height + 1)
+        self.fetcher.fetch_chain(FetchChain(first, None, (LIAR, HONEST)))
+        await self.finish()
         return self.heights()
 
 
@@ -136,7 +146,6 @@ class Harness:
 def harness(monkeypatch: pytest.MonkeyPatch) -> Harness:
     """Return a harness whose source closed epoch 0 with block 4 and is at block 6."""
     monkeypatch.setattr(fetches, "PASS_PAUSE_MS", 0)
-    monkeypatch.setattr(fetcher, "GOSSIP_GRACE_S", 0.0)
     # The clock advances by 1 ms per reading, so a busy machine cannot make a peer look slow.
     monkeypatch.setattr(fetcher, "_monotonic_ms", count().__next__)
     found = Harness()
@@ -176,14 +185,12 @@ async def test_an_unanswered_request_does_not_keep_the_pages_of_a_finished_fetch
     harness.peers = {LIAR: send_one_page}
     monkeypatch.setattr(ChainFetch, "stagger_ms", 1)
     syncing = asyncio.create_task(harness.sync())
-    await until(lambda: len(harness.tasks) == 2)
-    fetch = cast("ChainFetch", harness.fetcher._chain_fetch)  # noqa: SLF001
-    assert fetch._segments[LIAR].blocks  # noqa: SLF001
+    await until(lambda: len(harness.requests) == 2)
+    fetch = weakref.ref(harness.fetcher._chain_fetch)  # noqa: SLF001
     harness.mark_executed(Height(1), is_boundary=False)  # This ends the fetch.
     await syncing
-    assert not fetch._segments[LIAR].blocks  # noqa: SLF001
-    late = harness.honest(GetChain(1, 2, 1))
-    assert fetch.on_response(LIAR, late, now_ms=0) is None
+    gc.collect()
+    assert fetch() is None
     assert harness.penalties == []
 
 
@@ -257,7 +264,8 @@ async def test_a_block_with_another_parent_certificate_is_rejected(
     other = encode(harness.source.certify(parent.block.header, VoteKind.FINALIZE))
     forged = replace(wanted.block, parent_certificate=other if change == "swapped" else b"")
     harness.peers = {LIAR: lambda _: BlockResponse(0, encode(forged)), **harness.peers}
-    await harness.fetcher.fetch_block(FetchBlock(wanted.digest, (LIAR,)))
+    harness.fetcher.fetch_block(FetchBlock(wanted.digest, (LIAR,)))
+    await harness.finish()
     assert harness.penalties == [(LIAR, "bad_response")]
     assert [block.wire_block for block in harness.pool] == [wanted.block]
 
@@ -366,14 +374,13 @@ async def test_a_fetch_for_a_certified_block_replaces_one_that_follows_a_claim(
 ) -> None:
     harness.peers[LIAR] = lambda _: None
     harness.unresponsive.add(LIAR)
-    claimed = asyncio.create_task(harness.fetcher.fetch_chain(FetchChain(Height(1), None, (LIAR,))))
-    await until(lambda: len(harness.tasks) == 1)
+    harness.fetcher.fetch_chain(FetchChain(Height(1), None, (LIAR,)))
+    await until(lambda: len(harness.requests) == 1)
     assert harness.heights() == [], "the fetch is waiting for the liar"
     del harness.peers[LIAR]
     target = harness.source.steps[4].certificate
-    async with asyncio.timeout(DEADLINE_S):
-        await harness.fetcher.fetch_chain(FetchChain(Height(1), target, (HONEST,)))
-        await claimed
+    harness.fetcher.fetch_chain(FetchChain(Height(1), target, (HONEST,)))
+    await harness.finish()
     assert harness.heights() == ALL
 
 
@@ -467,7 +474,8 @@ async def test_a_block_with_the_wrong_hash_is_rejected_and_fetched_from_another_
     wanted = harness.source.chain.require_executed(1).block_hash
     other = encode(harness.source.chain.block(Height(2)))
     harness.peers = {LIAR: lambda _: BlockResponse(0, other), **harness.peers}
-    await harness.fetcher.fetch_block(FetchBlock(wanted, (LIAR,)))
+    harness.fetcher.fetch_block(FetchBlock(wanted, (LIAR,)))
+    await harness.finish()
     assert harness.penalties == [(LIAR, "bad_response")]
     assert harness.heights() == [1]
 
@@ -480,66 +488,94 @@ async def test_an_unresponsive_peer_delays_a_block_fetch_only_briefly(
     harness.unresponsive.add(LIAR)
     harness.peers = {LIAR: lambda _: None, **harness.peers}
     wanted = harness.source.chain.require_executed(1).block_hash
-    async with asyncio.timeout(DEADLINE_S):
-        await harness.fetcher.fetch_block(FetchBlock(wanted, (LIAR,)))
+    harness.fetcher.fetch_block(FetchBlock(wanted, (LIAR,)))
+    await harness.finish()
     assert harness.heights() == [1]
 
 
-def test_a_silent_peer_does_not_keep_a_block_fetch_from_asking_the_others_again(
+async def test_a_repeated_request_asks_the_peers_again_that_lacked_the_block(
     harness: Harness,
 ) -> None:
-    """The honest peer lacks the block. The other uses up the passes before it falls silent."""
-    harness.peers[LIAR] = lambda _: None
-    context = FetchContext(core=harness.core, pool=harness.pool, peers=harness)
-    fetch = BlockFetch(context, FetchBlock(ZERO_DIGEST, (LIAR,)), now_ms=0)
-    asked_ms: dict[PeerId, list[int]] = {LIAR: [], HONEST: []}
-    for now_ms in range(0, fetch.request_timeout_ms, 50):
-        if (request := fetch.next_request(now_ms)) is not None:
-            asked_ms[request.peer].append(now_ms)
-            if request.peer == HONEST or len(asked_ms[LIAR]) < fetches.PASSES_MAX:
-                fetch.on_response(request.peer, harness.honest(request.message), now_ms)
-    assert len(asked_ms[LIAR]) == fetches.PASSES_MAX
-    assert now_ms - asked_ms[HONEST][-1] <= fetches.REJOIN_INTERVAL_MS
-    fetch.on_response(LIAR, None, now_ms)
-    assert fetch.is_done
+    """The silent peer's request stays open, so the fetch starts no further pass by itself."""
+    harness.unresponsive.add(LIAR)
+    harness.peers = {HONEST: lambda _: BlockResponse(0, None), LIAR: lambda _: None}
+    request = FetchBlock(harness.source.chain.require_executed(1).block_hash, (HONEST,))
+    harness.fetcher.fetch_block(request)
+    await until(lambda: len(harness.requests) == 2)
+    harness.peers[HONEST] = harness.honest
+    harness.fetcher.fetch_block(request)
+    await harness.finish()
+    assert [peer for peer, _ in harness.requests] == [HONEST, LIAR, HONEST]
+    assert harness.heights() == [1]
+
+
+def outlined(harness: Harness, block: Block) -> FetchBlock:
+    """Return the request for a block whose proposal the node has."""
+    payload = b"".join(map(wire_hash, block.transactions))
+    digest = block_hash(harness.core.chain_id, block.header)
+    return FetchBlock(digest, (LIAR,), Outline(block.header, payload, parent_certificate=None))
+
+
+async def test_only_the_missing_transactions_of_a_proposal_are_requested(harness: Harness) -> None:
+    digest, block, _, _ = harness.source.steps[1]
+    known = decode_transaction(harness.core.chain_id, block.transactions[0])
+    harness.core.mempool.add(known, "", harness.core.now_ms())
+    harness.fetcher.fetch_block(outlined(harness, block))
+    await harness.finish()
+    assert harness.requests == [(HONEST, GetTransactions(0, digest, (1,)))]
+    assert encode(harness.pool.require(digest).wire_block) == encode(block)
 
 
 async def test_fetched_transactions_must_match_the_requested_hashes(harness: Harness) -> None:
-    digest, block, _, _ = harness.source.steps[1]
-    missing = dict(enumerate(map(wire_hash, block.transactions)))
+    _, block, _, _ = harness.source.steps[1]
     swapped = Transactions(0, tuple(block.transactions[::-1]))
     harness.peers = {LIAR: lambda _: swapped, **harness.peers}
-    request = RequestValidation(digest, block.header, None, LIAR)
-    found = await harness.fetcher.fetch_transactions(request, missing)
-    assert {item.wire for item in found.values()} == set(block.transactions)
+    harness.fetcher.fetch_block(outlined(harness, block))
+    await harness.finish()
+    assert harness.heights() == [1]
     assert harness.penalties == [(LIAR, "bad_response")]
 
 
-@pytest.mark.parametrize("stage", ["gossip", "request", "verification"])
-async def test_the_work_for_a_proposal_ends_when_its_view_is_abandoned(
+@pytest.mark.parametrize("defect", ["signature", "count"])
+async def test_an_invalid_proposal_is_reported_and_never_served(
+    harness: Harness, defect: str
+) -> None:
+    """Peers would penalize this node for such a block."""
+    _, block, _, _ = harness.source.steps[1]
+    if defect == "signature":
+        block = with_signature_flipped(block)
+        root = transactions_root([wire_hash(wire) for wire in block.transactions])
+        block = replace(block, header=replace(block.header, transactions_root=root))
+    else:
+        block = replace(block, header=replace(block.header, transaction_count=3))
+    harness.peers = {LIAR: lambda _: Transactions(0, tuple(block.transactions)), **harness.peers}
+    request = outlined(harness, block)
+    harness.fetcher.fetch_block(request)
+    await harness.finish()
+    assert harness.posted == [Validated(request.block_hash, Verdict.INVALID)]
+    assert harness.penalties == [(LIAR, "bad_response")]
+    assert list(harness.pool) == []
+
+
+@pytest.mark.parametrize("stage", ["request", "verification"])
+async def test_a_cancelled_fetch_stops_its_work_and_can_start_again(
     harness: Harness, stage: str
 ) -> None:
-    digest, block, _, _ = harness.source.steps[1]
-    missing = dict(enumerate(map(wire_hash, block.transactions)))
-    request = RequestValidation(digest, block.header, None, HONEST)
+    request = outlined(harness, harness.source.steps[1].block)
     harness.verifier.gate.clear()
     if stage == "request":
         harness.unresponsive.add(HONEST)
-    fetching = asyncio.create_task(harness.fetcher.fetch_transactions(request, missing))
-    if stage == "gossip":
-        # The view is abandoned while gossip for the proposal is being verified.
-        harness.admission.on_gossip(HONEST, block.transactions[:1])
-    await until(lambda: bool(harness.tasks if stage == "request" else harness.verifier.group_sizes))
-    view = block.header.view
-    assert harness.fetcher.abandon_proposal(View(view + 1), unless=ZERO_DIGEST) is None
-    assert harness.fetcher.abandon_proposal(view, unless=digest) is None
-    assert harness.fetcher.abandon_proposal(view, unless=ZERO_DIGEST) == request
-    if stage == "gossip":
-        harness.verifier.gate.set()
-    async with asyncio.timeout(DEADLINE_S):
-        assert await fetching == {}
-    assert len(harness.core.mempool) == (1 if stage == "gossip" else 0)
-    assert len(harness.tasks) == (0 if stage == "gossip" else 1)
+    harness.fetcher.fetch_block(request)
+    progress = harness.requests if stage == "request" else harness.verifier.group_sizes
+    await until(lambda: bool(progress))
+    harness.fetcher.cancel(request.block_hash)
+    await harness.finish()
+    assert harness.posted == []
+    harness.verifier.gate.set()
+    harness.unresponsive.clear()
+    harness.fetcher.fetch_block(request)
+    await harness.finish()
+    assert harness.heights() == [1]
 
 
 def test_a_chain_fetch_that_is_done_stays_done_while_execution_is_behind(harness: Harness) -> None:
@@ -548,21 +584,6 @@ def test_a_chain_fetch_that_is_done_stays_done_while_execution_is_behind(harness
     fetch.is_done = True
     assert fetch.next_request(0) is None
     assert fetch.is_done
-
-
-def test_silent_peers_cannot_prolong_the_fetch_of_a_proposals_transactions(
-    harness: Harness,
-) -> None:
-    digest, block, _, _ = harness.source.steps[1]
-    harness.peers = {PeerId(bytes([number]) * 32): lambda _: None for number in range(200)}
-    context = FetchContext(core=harness.core, pool=harness.pool, peers=harness)
-    request = RequestValidation(digest, block.header, None, None)
-    fetch = TransactionFetch(context, request, {0: ZERO_DIGEST}, now_ms=0)
-    asked_count = 0
-    while fetch.next_request(fetch.wake_ms) is not None:
-        asked_count += 1
-    assert fetch.is_done
-    assert 1 < asked_count <= fetches.TRANSACTIONS_TIMEOUT_MS // fetch.stagger_ms + 1
 
 
 # --- Serving requests -----------------------------------------------------------------------------
