@@ -10,7 +10,7 @@ threads and configuration. A transaction passes through these parts in order:
 5. ``node.runner`` runs the consensus loop that makes the block final.
 6. ``node.blocks.executor`` executes the block and stores the results.
 
-``node.sync`` fetches the blocks and transactions that a node has missed. Start reading at
+``node.sync`` fetches the blocks that a node has missed. Start reading at
 ``node.node``, which builds all the components and connects them.
 """
 
