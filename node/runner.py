@@ -133,35 +133,38 @@ class ConsensusRunner:
         """Make the votes of a turn durable, and then perform the turn's effects in order."""
         await self._write(self._driver.prepare_write(effects))
         for effect in effects:
-            match effect:
-                case ports.Broadcast(message):
-                    self._network.broadcast(message, priority=Priority.CONSENSUS)
-                case ports.Send(peer, message):
-                    self._network.send(peer, message, priority=Priority.CONSENSUS)
-                case ports.SetTimer(timer, at_ms):
-                    self._set_timer(timer, at_ms)
-                case ports.CancelTimer(timer):
-                    self._cancel_timer(timer)
-                case ports.RequestProposal():
-                    replica = self._replica
-                    self._pending_proposal = _PendingProposal(effect, replica.epoch, replica.view)
-                    self.propose_when_due()
-                case ports.RequestValidation():
-                    self._spawn(("validate", effect.block_hash), self._validate(effect))
-                case ports.FetchBlock():
-                    self._fetcher.fetch_block(effect)
-                case ports.CancelFetch(block_hash):
-                    self._fetcher.cancel(block_hash)
-                case ports.FetchChain():
-                    self._fetcher.fetch_chain(effect)
-                case ports.Finalize():
-                    self._driver.finalize(effect)
-                case ports.ReportEvidence(first, second):
-                    self._evidence.add(Evidence(first, second))
-                case ports.Penalize(peer, reason):
-                    self._peers.penalize(peer, reason)
-                case ports.Halt():
-                    self._halt(effect)
+            self._perform(effect)
+
+    def _perform(self, effect: ports.Effect) -> None:
+        match effect:
+            case ports.Broadcast(message):
+                self._network.broadcast(message, priority=Priority.CONSENSUS)
+            case ports.Send(peer, message):
+                self._network.send(peer, message, priority=Priority.CONSENSUS)
+            case ports.SetTimer(timer, at_ms):
+                self._set_timer(timer, at_ms)
+            case ports.CancelTimer(timer):
+                self._cancel_timer(timer)
+            case ports.RequestProposal():
+                replica = self._replica
+                self._pending_proposal = _PendingProposal(effect, replica.epoch, replica.view)
+                self.propose_when_due()
+            case ports.RequestValidation():
+                self._spawn(("validate", effect.block_hash), self._validate(effect))
+            case ports.FetchBlock():
+                self._fetcher.fetch_block(effect)
+            case ports.CancelFetch(block_hash):
+                self._fetcher.cancel(block_hash)
+            case ports.FetchChain():
+                self._fetcher.fetch_chain(effect)
+            case ports.Finalize():
+                self._driver.finalize(effect)
+            case ports.ReportEvidence(first, second):
+                self._evidence.add(Evidence(first, second))
+            case ports.Penalize(peer, reason):
+                self._peers.penalize(peer, reason)
+            case ports.Halt():
+                self._halt(effect)
 
     async def flush_deferred_writes(self) -> None:
         """Write the certificates that the driver has kept for the write of the next vote."""

@@ -17,6 +17,7 @@ from ledger.validators import VoteKind
 from ledger.values import Height, View
 from mbi.localnet.genesis import KeySource, dev_genesis
 from mbi.localnet.network import plan_nodes
+from node.home.config import ConsensusConfig
 from tests.conftest import RAM_DISK
 from tests.testbed.host import Host
 from tests.testbed.loop import VirtualLoop, virtual_machine
@@ -34,7 +35,7 @@ def _genesis(validators: int) -> Genesis:
 
 
 class Bed:
-    """The hosts of one network, which has the genesis of ``mbi dev``. See :func:`network`."""
+    """The hosts of one network. See :func:`network`."""
 
     def __init__(self, path: Path, loop: VirtualLoop, random: Random, genesis: Genesis) -> None:
         self.loop = loop
@@ -46,16 +47,19 @@ class Bed:
         self.hosts: list[Host] = []
         self.delay_s: Callable[[Host, Host], float] = lambda _source, _target: NEAR_S
         """Returns the one-way delay between two hosts."""
+        self.are_peers: Callable[[Host, Host], bool] = lambda _one, _other: True
+        """Returns whether two hosts are configured to connect."""
+        self.timing = ConsensusConfig()
         self.trace = sha256()
         """A hash of every byte that any node has received, and of its time."""
-        self._path = path
+        self.path = path
         self._cuts: set[frozenset[Host]] = set()
 
     # --- Hosts ------------------------------------------------------------------------------------
 
     def add_host(self, name: str, *, has_consensus_key: bool) -> Host:
         """Add a machine, whose node is not running yet."""
-        host = Host(self, name, self._path / name, has_consensus_key=has_consensus_key)
+        host = Host(self, name, self.path / name, has_consensus_key=has_consensus_key)
         self.hosts.append(host)
         return host
 
@@ -94,9 +98,9 @@ class Bed:
             if pipe.target is other:
                 pipe.close()
 
-    def mend(self) -> None:
-        """Let all hosts connect to each other again."""
-        self._cuts.clear()
+    def mend(self, *pair: Host) -> None:
+        """Let two hosts, or by default all of them, connect to each other again."""
+        self._cuts = self._cuts - {frozenset(pair)} if pair else set()
 
     def is_cut(self, one: Host, other: Host) -> bool:
         """Return whether two hosts cannot connect."""
@@ -149,25 +153,31 @@ class Bed:
 
 
 @contextmanager
-def network(validators: int = 4, observers: int = 0, seed: int = 0) -> Iterator[Bed]:
-    """Yield a network whose nodes are connected. At the end, they must agree on the chain.
-
-    The validators come first in ``hosts``. The seed decides everything that is random.
-    """
+def empty_bed(genesis: Genesis, seed: int) -> Iterator[Bed]:
+    """Yield a network without hosts. The seed decides everything that is random."""
     random = Random(seed)
-    genesis = _genesis(validators)
     with (
         TemporaryDirectory(dir=RAM_DISK if RAM_DISK.exists() else None) as path,
         virtual_machine(random) as loop,
     ):
         bed = Bed(Path(path), loop, random, genesis)
         try:
-            for entry in plan_nodes(validators, observers):
-                bed.add_host(entry.name, has_consensus_key=entry.role == "validator")
-            for host in bed.hosts:
-                host.boot()
-            bed.wait(CONNECT_S)
             yield bed
-            bed.require_agreement()
         finally:
             bed.switch_off()
+
+
+@contextmanager
+def network(validators: int = 4, observers: int = 0, seed: int = 0) -> Iterator[Bed]:
+    """Yield connected nodes with the genesis of ``mbi dev``. At the end, they must agree.
+
+    The validators come first in ``hosts``.
+    """
+    with empty_bed(_genesis(validators), seed) as bed:
+        for entry in plan_nodes(validators, observers):
+            bed.add_host(entry.name, has_consensus_key=entry.role == "validator")
+        for host in bed.hosts:
+            host.boot()
+        bed.wait(CONNECT_S)
+        yield bed
+        bed.require_agreement()

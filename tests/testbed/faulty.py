@@ -15,9 +15,7 @@ from consensus.messages import CertificateMessage, Proposal, Status
 from ledger.validators import Vote
 from p2p.messages import BlockResponse, ChainResponse, Message, TransactionBatch, Transactions
 from tests.testbed.host import Host
-from tests.testbed.links import Tamper
-
-type Sent = list[tuple[float, Message]]
+from tests.testbed.links import Sent, Tamper
 
 VOTING: Final = Vote | Proposal | CertificateMessage | Status
 """The messages that carry a validator's votes."""
@@ -73,7 +71,7 @@ class Faulty:
 
     def __init__(self, host: Host) -> None:
         self._rules: list[_Rule] = []
-        host.tamper = self._tamper
+        host.tamper = self.apply
 
     def add(
         self, habit: Tamper, kinds: type | UnionType, to: Container[Host] | None = None
@@ -85,8 +83,9 @@ class Faulty:
         """Stay connected, but leave consensus to the others."""
         self.add(withhold, VOTING)
 
-    def _tamper(self, target: Host, message: Message) -> Sent:
+    def apply(self, target: Host, message: Message) -> Sent:
+        """Return what the host sends in place of a message."""
         for rule in reversed(self._rules):
             if isinstance(message, rule.kinds) and (rule.targets is None or target in rule.targets):
-                return list(rule.habit(target, message))
+                return rule.habit(target, message)
         return [(0, message)]

@@ -1,7 +1,8 @@
 """One machine of the test bed: its home, its line, and the node's process."""
 
 import asyncio
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -13,7 +14,10 @@ from node.home.config import NodeConfig, P2pConfig, PeerEntry
 from node.home.directory import MARKER, NODE_KEY, VALIDATOR_KEY, OpenHome, init_home
 from node.home.keyfiles import write_key
 from node.node import Node
-from tests.testbed.links import Link, Pipe, PipeNetwork, Tamper
+from p2p.identity import Identity
+from p2p.network import Handler
+from p2p.peers import PeerConfig
+from tests.testbed.links import Link, Pipe, PipeNetwork, Sent, Tamper
 from tests.testbed.loop import Hardware, Process
 
 if TYPE_CHECKING:
@@ -52,6 +56,7 @@ class Host:
         """This machine's ends of its open connections."""
         self.received_bytes = 0
         self._tasks: dict[asyncio.Task[Any], None] = {}
+        self._close: Callable[[], None] = lambda: None
         (path / NODE_KEY).parent.mkdir(parents=True, mode=0o700)
         (path / "genesis.json").write_bytes(bed.genesis_file)
         write_key(path / NODE_KEY, self.node_seed, passphrase=None)
@@ -71,32 +76,63 @@ class Host:
         """Return whether the node is running, and has a transaction in an executed block."""
         return self.is_up and self.node.chain.locate_transaction(transaction_id) is not None
 
-    def boot(self) -> None:
-        """Start the node from its home. It dials every other host."""
-        assert not self.is_up
-        peers = tuple(
+    def peer_entries(self) -> tuple[PeerEntry, ...]:
+        """Return the peers of the node's configuration."""
+        return tuple(
             PeerEntry(name=other.name, node_id=other.peer_id.hex(), address=f"{other.name}:1")
             for other in self.bed.hosts
-            if other is not self
+            if other.name != self.name and self.bed.are_peers(self, other)
         )
-        config = NodeConfig(p2p=P2pConfig(peers=peers))
+
+    def boot(self, new_network: Callable[..., PipeNetwork] = PipeNetwork) -> None:
+        """Start the node from its home."""
+        assert not self.is_up
+        config = NodeConfig(p2p=P2pConfig(peers=self.peer_entries()), consensus=self.bed.timing)
         self.process = Process(self.hardware)
-        new_network = partial(PipeNetwork, self, self.process)
-        self.node = self.process.context.run(lambda: Node(OpenHome(self.path, config), new_network))
+        run = self.process.context.run
+        home = run(OpenHome, self.path, config)
+        with ExitStack() as on_error:
+            on_error.callback(home.store.close)
+            self.node = run(Node, home, partial(new_network, self, self.process))
+            on_error.pop_all()
         assert isinstance(self.node.network, PipeNetwork)
         self.network = self.node.network
+        self._close = self.node.close
         self.is_up = self.has_power = True
         self.start(self.node.run())
 
+    def boot_without_node(self, handler: Handler) -> None:
+        """Start only the network layer, so that a script can take the node's place."""
+        self.process = Process(self.hardware)
+        identity = Identity(self.node_seed)
+        self.network = PipeNetwork(self, self.process, identity, self.bed.chain_id, "", 0, handler)
+        self.network.update_peers(
+            PeerConfig(entry.name, PeerId(bytes.fromhex(entry.node_id)), "", 1, is_validator=True)
+            for entry in self.peer_entries()
+        )
+        self.is_up = True
+        self.start(self.network.run())
+
+    def send(self, target: Host, messages: Sent) -> None:
+        """Send messages past ``tamper``, if the connection to the target is established."""
+        for pipe in self.pipes:
+            peer = pipe.channel.peer
+            if pipe.target is target and peer is not None and peer.channel is pipe.channel:
+                pipe.send(messages)
+
+    def on_failure(self, error: BaseException) -> None:
+        """End the run, because a task of the process has raised an error."""
+        self.bed.loop.fail(error)
+
     def start[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-        """Run a coroutine in the node's process. An error in it ends the run."""
+        """Run a coroutine in the node's process."""
         process = self.process
 
         def on_done(task: asyncio.Task[T]) -> None:
             self._tasks.pop(task, None)
             error = None if task.cancelled() else task.exception()
             if error is not None and process.is_alive:
-                self.bed.loop.fail(error)
+                self.on_failure(error)
 
         task = self.bed.loop.create_task(work, context=process.context.copy())
         task.add_done_callback(on_done)
@@ -117,13 +153,13 @@ class Host:
             pipe.close()
         for task in list(self._tasks):
             task.cancel()
-        self.node.close()
+        self._close()
 
     def _interrupt_jobs(self) -> None:
         for jobs in self.process.jobs.values():
             outcome = self.bed.random.choice(("lost", "complete", "without marker"))
             if jobs and outcome != "lost":
                 marker = (self.path / MARKER).read_bytes()
-                jobs[0]()
+                self.process.context.copy().run(jobs[0])
                 if outcome == "without marker":
                     (self.path / MARKER).write_bytes(marker)

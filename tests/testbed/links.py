@@ -2,9 +2,9 @@
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, lru_cache
 from itertools import count
 from ssl import PEM_cert_to_DER_cert
 from typing import TYPE_CHECKING, Any, Final
@@ -15,7 +15,7 @@ from p2p.identity import Identity
 from p2p.messages import Message, decode_message
 from p2p.network import Network
 from p2p.peers import Peer
-from p2p.protocol import FRAME_BYTES_MAX, FrameParser, frame_message
+from p2p.protocol import FRAME_BYTES_MAX, FrameParser, encode_frame, frame_message
 from p2p.transport import UNSENT_BYTES_MAX
 from tests.testbed.loop import Process
 
@@ -27,9 +27,12 @@ CHUNK_BYTES: Final = 4_096
 HANDSHAKE_DELAYS: Final = 4
 """TCP and TLS need a round trip each."""
 
-type Tamper = Callable[[Host, Message], Iterable[tuple[float, Message]]]
-"""Takes a recipient and a message, and returns what to send instead, each with its delay in
-seconds."""
+type Sent = list[tuple[float, Message | bytes]]
+"""Messages or raw payloads, each with the seconds by which it is delayed."""
+type Tamper = Callable[[Host, Message], Sent]
+"""Takes a recipient and a message, and returns what to send instead."""
+
+_decode = lru_cache(maxsize=64)(decode_message)  # A broadcast is decoded only once.
 
 
 @dataclass(slots=True)
@@ -105,11 +108,16 @@ class Pipe(asyncio.Transport):
         parser = FrameParser(FRAME_BYTES_MAX)
         parser.feed(bytes(data))  # A channel writes only whole frames.
         while (payload := parser.next_payload()) is not None:
-            for delay_s, message in tamper(self.target, decode_message(payload)):
-                if delay_s > 0:
-                    self._loop.call_later(delay_s, self._queue, frame_message(message))
-                else:
-                    self._queue(frame_message(message))
+            self.send(tamper(self.target, _decode(bytes(payload))))
+
+    def send(self, messages: Sent) -> None:
+        """Send whole messages. A delayed one is lost if the connection closes first."""
+        for delay_s, message in messages:
+            frame = encode_frame(message) if isinstance(message, bytes) else frame_message(message)
+            if delay_s > 0:
+                self._loop.call_later(delay_s, self._queue, frame)
+            else:
+                self._queue(frame)
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
         self._buffer_bytes_max = high or 0

@@ -1,6 +1,7 @@
 """One event loop in virtual time, which the processes of all nodes share."""
 
 import asyncio
+import math
 import selectors
 import time
 from collections import deque
@@ -18,6 +19,8 @@ WALL_CLOCK_OFFSET_S: Final = 1_900_000_000
 """The wall-clock time at the monotonic time 0."""
 TICK_S: Final = 1e-6
 """The time that each iteration of the loop takes, because a real clock never stands still."""
+JOB_S_MAX: Final = 0.003
+"""The default of ``Hardware.job_s_max``."""
 
 
 @dataclass(slots=True)
@@ -26,8 +29,10 @@ class Hardware:
 
     clock_offset_s: float = 0.0
     """The error of the wall clock. The monotonic clock is exact."""
-    job_s_max: float = 0.003
+    job_s_max: float = JOB_S_MAX
     """The longest time that a worker thread takes for a write or a group of signatures."""
+    running_s: float = 1.0
+    """The part of each second in which the process runs. It is paused for the rest."""
 
 
 @dataclass(slots=True, eq=False)
@@ -45,6 +50,11 @@ class Process:
 
 
 _process: ContextVar[Process] = ContextVar("process")
+
+
+def current_process() -> Process | None:
+    """Return the process whose code is running, or None for the test's own code."""
+    return _process.get(None)
 
 
 class _Clock(selectors.SelectSelector):
@@ -66,6 +76,8 @@ class VirtualLoop(asyncio.SelectorEventLoop):
     def __init__(self, random: Random) -> None:
         self._clock = _Clock()
         super().__init__(self._clock)
+        self.clock_offset_s = 0.0
+        """The error that all wall clocks have in common."""
         self._random = random
         self._errors: list[BaseException] = []
         self.set_exception_handler(self._on_exception)
@@ -74,10 +86,23 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         return self._clock.now_s
 
     def wall_time_ns(self) -> int:
-        """Return the wall-clock time of the running process, or the true time outside of one."""
+        """Return the wall-clock time of the running process, or the common time outside of one."""
         process = _process.get(None)
         offset_s = 0.0 if process is None else process.hardware.clock_offset_s
-        return int((WALL_CLOCK_OFFSET_S + self.time() + offset_s) * 1e9)
+        return int((WALL_CLOCK_OFFSET_S + self.time() + self.clock_offset_s + offset_s) * 1e9)
+
+    def call_at[*Arguments](
+        self,
+        when: float,
+        callback: Callable[[*Arguments], object],
+        *args: *Arguments,
+        context: Context | None = None,
+    ) -> asyncio.TimerHandle:
+        """Set a timer. One that falls into a pause of its process fires when the pause ends."""
+        process = _process.get(None) if context is None else context.get(_process)
+        if process is not None and when % 1 >= process.hardware.running_s:
+            when = math.ceil(when)
+        return super().call_at(when, callback, *args, context=context)
 
     def run_for(self, duration_s: float, until: Callable[[], object]) -> None:
         """Run until the time is up or a condition holds, and raise the first error of any node."""

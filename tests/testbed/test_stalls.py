@@ -15,9 +15,9 @@ from node.core.clock import now_ms
 from p2p.messages import Message, Priority, Response, TransactionBatch
 from tests.testbed.bed import NEAR_S, Bed, network
 from tests.testbed.clients import LONG_MEMO, Clients
-from tests.testbed.faulty import Faulty, Sent, answer_emptily, delay, drip, withhold
+from tests.testbed.faulty import Faulty, answer_emptily, delay, drip, withhold
 from tests.testbed.host import Host
-from tests.testbed.links import Tamper
+from tests.testbed.links import Sent, Tamper
 
 pytestmark = pytest.mark.slow
 
