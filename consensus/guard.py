@@ -172,6 +172,16 @@ class Guard:
         for obsolete_view in obsolete_views:
             del self._votes[obsolete_view]
 
+    def prune_before(self, view: int) -> None:
+        """Delete the votes before ``view``, and raise the sign floor only to the last of them (P5).
+
+        Above the floor, a certificate can still reveal a vote that this node has lost (HA1). A node
+        that starts from an old copy of its files meets such certificates while it catches up.
+        """
+        obsolete_views = [voted_view for voted_view in self._votes if voted_view < view]
+        if obsolete_views:
+            self.prune(max(obsolete_views))
+
 
 class Quarantine:
     """Collects the views that other validators report, until a safe sign floor is known (RS2)."""

@@ -41,6 +41,7 @@ from consensus.ports import (
     Validated,
     Verdict,
 )
+from consensus.views import CERTIFICATE_VIEWS_KEPT
 from ledger.errors import InvariantViolation
 from ledger.validators import RoundNumber, Value, Vote, VoteKind
 from ledger.values import Epoch, Height, View
@@ -362,6 +363,29 @@ def test_votes_of_a_finalized_view_are_deleted(net: Net, node: DrivenReplica) ->
     assert node.in_memory(Vote)
     receive_certificates(node, net.finalization(block))
     assert node.in_memory(Vote) == []
+
+
+def test_a_node_that_lacks_the_finalized_blocks_deletes_its_old_votes(
+    net: Net, node: DrivenReplica
+) -> None:
+    """A certificate that contains a deleted vote is no reason to halt (HA1)."""
+    node.work()
+    node.advance(node.replica.config.timing.lead_ms)
+    assert node.votes_cast(node.history) == [(NULLIFY, 1)]
+    receive_certificates(node, net.finalization(net.block(CERTIFICATE_VIEWS_KEPT + 2)))
+    assert node.in_memory(Vote) == []
+    receive_certificates(node, net.nullification(1, signers=range(net.n)))
+    assert node.replica.status().halted is None
+
+
+def test_a_node_that_is_far_behind_still_halts_on_a_vote_that_it_has_lost(
+    net: Net, node: DrivenReplica
+) -> None:
+    """HA1: its files are an old copy, and only the certificates of old views show that."""
+    receive_certificates(node, net.finalization(net.block(9 * CERTIFICATE_VIEWS_KEPT)))
+    assert node.replica.status().halted is None
+    receive_certificates(node, net.nullification(1, signers=range(net.n)))
+    assert node.replica.status().halted is not None
 
 
 def requested_by_hash(node: DrivenReplica) -> set[bytes]:

@@ -60,6 +60,14 @@ def test_pruning_keeps_the_votes_of_later_views() -> None:
     assert guard.views == [8]
 
 
+def test_pruning_before_a_view_raises_the_floor_only_to_the_last_deleted_vote() -> None:
+    guard = make_guard()
+    for view in (6, 7, 9):
+        guard.cast(VoteKind.NULLIFY, View(view), NULL_VALUE)
+    guard.prune_before(9)
+    assert (guard.views, guard.floor.view) == ([9], 7)
+
+
 @pytest.mark.parametrize("reporters", [(0, 1, 2), (3, 2, 1)])
 @pytest.mark.parametrize("views", [(9, 4, 4), (4, 9, 4), (4, 4, 9)])
 def test_a_quarantine_ends_with_a_quorum_one_view_above_the_highest_report(
