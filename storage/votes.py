@@ -4,15 +4,20 @@ A validator that forgets a vote might later sign a conflicting one. Every vote i
 to disk before it is sent, together with the block and the certificates that justify it.
 
 The *sign floor* is a round (an epoch and a view) at or below which the validator never signs again.
-A vote may be deleted only once the sign floor on disk has reached the vote's round (the pruning
-rule P5 of the protocol). The floor rises with every finalized block, so only the votes of the last
-few rounds are stored.
+A vote is deleted only in a batch that also stores a sign floor at or above the vote's round (the
+pruning rule P5 of the protocol). Batches must be written in the order in which they were filled, or
+an earlier floor would replace that one.
+
+Votes and proposals are deleted when a block of their round or a later one is executed. All records,
+including certificates, are also deleted once they are ``CERTIFICATE_VIEWS_KEPT`` views below the
+highest finalization. This bounds the records of a node that cannot fetch the finalized blocks.
 """
 
 from heapq import heappop, heappush
 from typing import TYPE_CHECKING, Any, Final
 
 from consensus.ports import NO_FLOOR, Restored
+from consensus.views import CERTIFICATE_VIEWS_KEPT
 from ledger.validators import RoundNumber, VoteKind
 from ledger.values import View
 from storage.schema import (
@@ -33,18 +38,14 @@ if TYPE_CHECKING:
     from consensus.ports import Persist, Store
     from ledger.block import Block
     from ledger.validators import Vote
-    from ledger.values import Digest, Epoch
+    from ledger.values import Digest
     from storage.chain import ChainStore
     from storage.kv import Batch, KeyValueStore
 
-CERTIFICATE_VIEWS_KEPT: Final = 1024
-"""Number of views before the last executed block for which certificates are kept, to serve lagging
-peers and to investigate faults."""
-
 PRUNE_KEYS_MAX: Final = 64
-"""Maximum number of keys that one call of :meth:`VoteStore.prune` deletes from each table. A view
-adds at most three keys to a table, so pruning keeps up. Deleting a backlog of old keys delays a
-block by at most 0.1 ms."""
+"""Maximum number of keys that are deleted from each table for one executed block or one stored
+certificate. A view adds at most three keys to a table, so a backlog shrinks. Deleting this many
+keys takes at most 0.1 ms."""
 
 
 class VoteStore:
@@ -60,6 +61,9 @@ class VoteStore:
         self._key_heaps = {table: [key for key, _ in table.scan(store)] for table in tables}
         """A min-heap of the keys in each table, ordered by round. Pruning uses these heaps because
         scanning the database for old keys would cost more than deleting them."""
+        self._lowest_kept_round = encode_round(NO_FLOOR)
+        """The encoded round that is ``CERTIFICATE_VIEWS_KEPT`` views below the highest finalization
+        that was added to a batch since the start."""
 
     def persist(self, batch: Batch, effect: Persist, block_of: Callable[[Digest], Block]) -> None:
         """Add the data that must be on disk before a vote or proposal is sent.
@@ -85,9 +89,19 @@ class VoteStore:
             batch.delete(QUARANTINE_KEY)
 
     def add_certificates(self, batch: Batch, effect: Store | Persist) -> None:
-        """Add the effect's certificates, so that they can be served to peers after a restart."""
+        """Add the effect's verified certificates, and delete the records that are far below them.
+
+        The highest finalization is always kept. A restart therefore resumes in a view above every
+        deleted record, and above the sign floor that covers the deleted votes (RS1).
+        """
         for certificate in effect.certificates:
             self._put(batch, VIEW_CERTIFICATES, certificate, certificate.kind)
+            if certificate.kind is VoteKind.FINALIZE:
+                view = View(max(certificate.view - CERTIFICATE_VIEWS_KEPT, 0))
+                kept_round = encode_round(RoundNumber(certificate.epoch, view))
+                self._lowest_kept_round = max(self._lowest_kept_round, kept_round)
+            self._delete_before(batch, VIEW_CERTIFICATES, self._lowest_kept_round)
+            self._delete_votes_before(batch, self._lowest_kept_round)
 
     def restore(self, *, nonce: bytes) -> Restored:
         """Load the state from which the consensus engine starts.
@@ -117,7 +131,7 @@ class VoteStore:
         )
 
     def prune(self, batch: Batch, head: RoundNumber) -> None:
-        """Raise the sign floor to a finalized block's round, and delete obsolete records.
+        """Raise the sign floor to a finalized block's round, and delete the votes up to that round.
 
         Args:
             batch: The batch that stores the executed block, or a later batch.
@@ -125,19 +139,30 @@ class VoteStore:
         """
         self._raise_sign_floor(batch, head)
         # "Before view + 1" includes the head's own view, which the sign floor now covers.
-        self._delete_before(batch, VOTES, head.epoch, head.view + 1)
-        self._delete_before(batch, PROPOSALS, head.epoch, head.view + 1)
-        oldest_kept_view = max(head.view - CERTIFICATE_VIEWS_KEPT, 0)
-        self._delete_before(batch, VIEW_CERTIFICATES, head.epoch, oldest_kept_view)
+        self._delete_votes_before(batch, encode_round(RoundNumber(head.epoch, View(head.view + 1))))
 
-    def _delete_before(self, batch: Batch, table: Table[Any], epoch: Epoch, view: int) -> None:
-        """Delete up to ``PRUNE_KEYS_MAX`` of a table's oldest records before a round."""
-        stop = encode_round(RoundNumber(epoch, View(view)))
+    def _delete_votes_before(self, batch: Batch, stop: bytes) -> None:
+        """Delete the oldest votes and proposals, and raise the sign floor to cover them (P5)."""
+        self._delete_before(batch, PROPOSALS, stop)
+        last_key = self._delete_before(batch, VOTES, stop)
+        if last_key is not None:
+            # The floor rises no further than it must, for the reason in `Guard.prune_before`.
+            self._raise_sign_floor(batch, decode_round(last_key[: len(stop)]))
+
+    def _delete_before(self, batch: Batch, table: Table[Any], stop: bytes) -> bytes | None:
+        """Delete up to ``PRUNE_KEYS_MAX`` of a table's oldest records before an encoded round.
+
+        Returns:
+            The highest deleted key, or None if nothing was deleted.
+        """
         keys = self._key_heaps[table]
+        last_key = None
         for _ in range(PRUNE_KEYS_MAX):
             if not keys or keys[0] >= stop:
                 break
-            batch.delete(table.prefix + heappop(keys))
+            last_key = heappop(keys)
+            batch.delete(table.prefix + last_key)
+        return last_key
 
     def _raise_sign_floor(self, batch: Batch, floor: RoundNumber) -> None:
         # Compare with the floor in memory, not the one on disk. An earlier batch with a higher

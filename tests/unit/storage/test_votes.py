@@ -1,16 +1,20 @@
 """The vote store: restoring votes after a restart, the sign floor, and pruning."""
 
 import pytest
+from msgspec.structs import replace
 
-from consensus.ports import Persist, Restored, Store
+from consensus.messages import Certificate
+from consensus.ports import NO_FLOOR, Persist, Restored, Store
+from consensus.views import CERTIFICATE_VIEWS_KEPT
 from ledger.validators import RoundNumber, VoteKind
+from ledger.values import Epoch
 from node.home.directory import Database
 from storage.kv import MemoryStore
-from storage.schema import VOTES, encode_round
+from storage.schema import VIEW_CERTIFICATES, VOTES, encode_round
 from storage.signer import (
     initialize_store,
 )
-from storage.votes import CERTIFICATE_VIEWS_KEPT, PRUNE_KEYS_MAX
+from storage.votes import PRUNE_KEYS_MAX
 from tests.support.chain import write_batch
 from tests.support.engine import Net
 from tests.unit.storage.builders import (
@@ -31,6 +35,10 @@ class Node(BusyChain):
     def prune(self, head: RoundNumber) -> None:
         with write_batch(self.store) as batch:
             self.records.votes.prune(batch, head)
+
+    def add_certificates(self, *certificates: Certificate) -> None:
+        with write_batch(self.store) as batch:
+            self.records.votes.add_certificates(batch, Store(certificates))
 
     def restored(self) -> Restored:
         """Return the consensus state that a restarted node would load."""
@@ -106,7 +114,8 @@ def test_only_a_new_sign_floor_ends_the_quarantine(node: Node) -> None:
     initialize_store(node.store, node.chain_id, node.base, node.steps[0].outcome, rejoin=True)
     node.restart()
     node.prune(make_round(3))
-    node.persist(Persist(certificates=(make_certificate(4),)))
+    node.persist(Persist(votes=(make_vote(4, VoteKind.NULLIFY),)))
+    node.add_certificates(make_certificate(5 + CERTIFICATE_VIEWS_KEPT))
     assert node.restored().quarantined
     node.persist(Persist(sign_floor=make_round(9)))
     restored = node.restored()
@@ -135,17 +144,72 @@ def test_a_corrupt_vote_prevents_startup(node: Node) -> None:
         node.restart()
 
 
-@pytest.mark.parametrize("is_restarted", [False, True])
-def test_old_certificates_are_pruned_even_if_they_were_stored_late(
-    node: Node, *, is_restarted: bool
-) -> None:
-    kept = 10 + CERTIFICATE_VIEWS_KEPT
-    certificates = tuple(make_certificate(view) for view in (9, 10, 11, kept, kept + 1))
-    node.persist(Persist(certificates=certificates))
-    node.prune(make_round(kept))
-    assert node.restored().certificates == certificates[1:]
-    node.persist(Persist(certificates=(make_certificate(3),)))
-    if is_restarted:
-        node.restart()
-    node.prune(make_round(kept))
-    assert node.restored().certificates == certificates[1:]
+def test_an_executed_block_deletes_the_votes_and_proposals_up_to_its_view(node: Node) -> None:
+    net = Net()
+    proposals = [net.proposal(net.block(view)) for view in (3, 4)]
+    for proposal in proposals:
+        node.persist(Persist(votes=(proposal.leader_vote,), proposal=proposal))
+    node.prune(make_round(3))
+    restored = node.restored()
+    assert restored.proposals == (proposals[1],)
+    assert restored.votes == (proposals[1].leader_vote,)
+
+
+def test_a_finalization_deletes_old_records_without_an_executed_block(node: Node) -> None:
+    """The same batch raises the sign floor to the last deleted vote, and no further."""
+    net = Net()
+    proposal = net.proposal(net.block(5))
+    votes = tuple(make_vote(view, VoteKind.NULLIFY) for view in (5, 7, 10))
+    certificates = tuple(make_certificate(view) for view in (9, 10, 10 + CERTIFICATE_VIEWS_KEPT))
+    node.persist(Persist(votes=votes, proposal=proposal))
+    node.add_certificates(*certificates)
+    restored = node.restored()
+    assert restored.certificates == certificates[1:]
+    assert (restored.votes, restored.proposals) == (votes[2:], ())
+    assert restored.sign_floor == make_round(7)
+
+
+@pytest.mark.parametrize("kind", [VoteKind.NOTARIZE, VoteKind.NULLIFY])
+def test_other_certificates_delete_nothing(node: Node, kind: VoteKind) -> None:
+    """The next block may need all certificates since the last finalization."""
+    certificates = (make_certificate(1), make_certificate(9 * CERTIFICATE_VIEWS_KEPT, kind=kind))
+    node.add_certificates(*certificates)
+    assert node.restored().certificates == certificates
+
+
+def test_old_certificates_that_arrive_late_are_not_stored(node: Node) -> None:
+    highest = make_certificate(10 + CERTIFICATE_VIEWS_KEPT)
+    node.add_certificates(highest)
+    node.add_certificates(make_certificate(3), make_certificate(4, kind=VoteKind.NOTARIZE))
+    restored = node.restored()
+    assert (restored.certificates, restored.sign_floor) == ((highest,), NO_FLOOR)
+
+
+def test_a_finalization_deletes_earlier_epochs_but_never_later_ones(node: Node) -> None:
+    """The driver defers certificates, so it may store one after its epoch has ended."""
+    votes = (make_vote(8, VoteKind.NULLIFY), make_vote(1, VoteKind.NULLIFY, epoch=1))
+    node.persist(Persist(votes=votes))
+    node.add_certificates(make_certificate(9 * CERTIFICATE_VIEWS_KEPT))
+    finalization = replace(make_certificate(2), epoch=Epoch(1))
+    node.add_certificates(finalization)
+    restored = node.restored()
+    assert (restored.votes, restored.certificates) == (votes[1:], (finalization,))
+    assert restored.sign_floor == make_round(8)
+
+
+def test_a_backlog_of_an_earlier_release_shrinks_with_every_certificate(node: Node) -> None:
+    """The sign floor covers the deleted votes after every batch."""
+    last_view = 2 * PRUNE_KEYS_MAX + 1
+    with write_batch(node.store) as batch:
+        for view in range(1, last_view + 1):
+            key = encode_round(make_round(view), VoteKind.NOTARIZE)
+            VOTES.put(batch, key, make_vote(view, VoteKind.NOTARIZE))
+            VIEW_CERTIFICATES.put(batch, key, make_certificate(view, kind=VoteKind.NOTARIZE))
+    node.restart()
+    highest = make_certificate(9 * CERTIFICATE_VIEWS_KEPT)
+    for floor_view in (PRUNE_KEYS_MAX, 2 * PRUNE_KEYS_MAX, last_view):
+        node.add_certificates(highest)
+        restored = node.restored()
+        assert restored.sign_floor == make_round(floor_view)
+        assert [vote.view for vote in restored.votes] == [*range(floor_view + 1, last_view + 1)]
+    assert node.restored().certificates == (highest,)
