@@ -9,7 +9,8 @@ apply to all sources:
 - A transaction is validated only if the mempool has room for it. The mempool counts only verified
   transactions, so a forged transaction never uses up the mempool space of its alleged sender.
 - Validating a transaction that is then not admitted is *wasted* work. A source that causes too much
-  wasted work is *paused*: its transactions are not validated for a while.
+  wasted work is *paused*: its transactions are not validated for a while. A peer may only be
+  relaying for others, so its pause applies only to the senders that are *blamed* for the waste.
 - A transaction is *known* if a pending or executed one has its id. An honest peer that is behind
   gossips such transactions, and a client submits them to wait longer. They therefore do not count
   as wasted work. A peer's flood of them is dropped undecoded, and a client pays with its CPU time.
@@ -66,6 +67,9 @@ WASTE_INTERVAL_S: Final = 0.1
 """Shortest interval between two reductions of the recorded waste."""
 WASTE_SOURCES_MAX: Final = 4_096
 """Number of sources whose wasted weight is remembered. The oldest is evicted first."""
+BLAMED_SENDERS_MAX: Final = 64
+"""Number of blamed senders at which a paused peer loses all of its gossip. A dishonest peer can
+name any sender, and could otherwise evade its pause."""
 
 KNOWN_GOSSIP_PER_S: Final = 25_000
 """Rate of gossip with known transactions, in weight per second, above which ids are checked before
@@ -87,6 +91,9 @@ class WasteBudget:
     def __init__(self) -> None:
         self._debts: dict[Hashable, float] = {}
         self._total_debt = 0.0
+        self._blamed: dict[Hashable, set[bytes]] = {}
+        """The blamed senders of each paused source. Sources do not share them, because one source
+        could then block an account at all others by naming it."""
         self._forgiven_s = time.monotonic()
 
     def charge(self, source: Hashable, weight: int) -> None:
@@ -104,10 +111,24 @@ class WasteBudget:
 
     def is_paused(self, source: Hashable) -> bool:
         """Return whether the allowance is used up, and a source has used more than its part."""
-        if source not in self._debts or not self.is_used_up():
+        self._forgive()
+        return self._exceeds_part(source)
+
+    def blame(self, source: Hashable, sender: bytes) -> None:
+        """Remember the sender of a wasted transaction until its source is no longer paused."""
+        if self.is_paused(source) and not self.is_blamed(source, sender):
+            self._blamed.setdefault(source, set()).add(sender)
+
+    def is_blamed(self, source: Hashable, sender: bytes) -> bool:
+        """Return whether a source's pause applies to this sender."""
+        senders = self._blamed.get(source, ())
+        return sender in senders or len(senders) >= BLAMED_SENDERS_MAX
+
+    def _exceeds_part(self, source: Hashable) -> bool:
+        if source not in self._debts or self._total_debt <= WASTE_ALLOWANCE:
             return False
         parts = min(len(self._debts), WASTE_PARTS_MAX)
-        return self._debts.get(source, 0) > WASTE_ALLOWANCE / parts
+        return self._debts[source] > WASTE_ALLOWANCE / parts
 
     def _forgive(self) -> None:
         """Reduce the debts by ``WASTE_PER_S`` in total for each second since the last reduction."""
@@ -118,6 +139,11 @@ class WasteBudget:
         each = WASTE_PER_S * elapsed_s / max(1, len(self._debts))
         self._debts = {source: debt - each for source, debt in self._debts.items() if debt > each}
         self._total_debt = sum(self._debts.values())
+        self._blamed = {
+            source: senders
+            for source, senders in self._blamed.items()
+            if self._exceeds_part(source)
+        }
 
 
 class AdmissionControl:
@@ -253,7 +279,8 @@ class AdmissionControl:
         """Run one turn of a peer's batch, and return the served weight."""
         queued = batch.queued
         mempool = self._core.mempool
-        is_paused = self._peer_waste.is_paused(batch.source)
+        waste = self._peer_waste
+        is_paused = waste.is_paused(batch.source)
         # If the whole turn certainly fits into the mempool, no transaction needs its own check.
         has_room = mempool.has_ample_room(batch.unverified_weight + TURN_WEIGHT)
         # The token bucket demands a wait only while the rate exceeds KNOWN_GOSSIP_PER_S.
@@ -264,7 +291,7 @@ class AdmissionControl:
             is_being_validated = submission.wire_hash in self.in_flight
             if is_being_validated or (checks_ids and self._is_known_or_expired(submission)):
                 continue
-            if is_paused:
+            if is_paused and waste.is_blamed(batch.source, submission.wire[SENDER_SLICE]):
                 self._reject(submission, SOURCE_PAUSED)
             elif not has_room and (rejection := self._capacity_rejection(submission)):
                 self._reject(submission, rejection)
@@ -352,11 +379,13 @@ class AdmissionControl:
         """Record the work for a gossiped transaction that was already known."""
         self._known_gossip.take(weight, time.monotonic())
 
-    def charge_waste(self, batch: Batch, weight: int) -> None:
-        """Charge the source of a batch for validating a transaction that was not admitted."""
+    def charge_waste(self, submission: Submission, weight: int) -> None:
+        """Charge the source of a transaction that was validated but not admitted."""
+        batch = submission.batch
         request = batch.request
         if request is None:
             self._peer_waste.charge(batch.source, weight)
+            self._peer_waste.blame(batch.source, submission.wire[SENDER_SLICE])
             return
         self._client_waste.charge(batch.source, weight)
         request.charge_cpu_time(weight)

@@ -614,12 +614,49 @@ async def test_late_gossip_does_not_pause_its_peer_and_a_flood_is_not_decoded(
         await until(lambda: len(harness.penalties) == 3)
 
 
+async def waste_gossip(harness: Harness, *senders: str) -> None:
+    """Let the peer send one expired transaction for each sender."""
+    expected = harness.admission.rejected.total() + len(senders)
+    wires = [harness.chain.wire(sender, PAY, until_ms=GENESIS_TIME_MS - 1) for sender in senders]
+    harness.admission.on_gossip(PEER, wires)
+    await until(lambda: harness.admission.rejected.total() == expected)
+
+
+async def is_gossip_admitted(harness: Harness, sender: str) -> bool:
+    wire = harness.wire(sender)
+    rejections = harness.admission.rejected.total()
+    harness.admission.on_gossip(PEER, [wire])
+    await until(lambda: harness.is_pending(wire) or harness.admission.rejected.total() > rejections)
+    return harness.is_pending(wire)
+
+
+async def test_a_paused_peer_loses_all_gossip_only_if_it_names_many_senders(
+    harness: Harness,
+) -> None:
+    harness.set_limits(WASTE_ALLOWANCE=1, BLAMED_SENDERS_MAX=3)
+    await waste_gossip(harness, "alice", "nobody")
+    assert not await is_gossip_admitted(harness, "alice")
+    assert await is_gossip_admitted(harness, "bob")
+    await waste_gossip(harness, "nobody else")
+    assert not await is_gossip_admitted(harness, "bob")
+
+
+async def test_a_sender_is_blamed_only_until_the_pause_ends(harness: Harness) -> None:
+    """The peer's debt may last for ever, and the mistakes of honest senders must not add up."""
+    harness.set_limits(WASTE_ALLOWANCE=WEIGHT, WASTE_PER_S=WEIGHT)
+    await waste_gossip(harness, *["alice"] * 5)
+    assert not await is_gossip_admitted(harness, "alice")
+    harness.monotonic_s += 1
+    await waste_gossip(harness, *["bob"] * 5)
+    assert not await is_gossip_admitted(harness, "bob")
+    assert await is_gossip_admitted(harness, "alice")
+
+
 async def test_the_queued_copy_of_a_paused_peer_does_not_hide_another_copy(
     harness: Harness,
 ) -> None:
     harness.set_limits(WASTE_ALLOWANCE=1)
-    harness.admission.on_gossip(PEER, [b"\xc1"])
-    await until(lambda: bool(harness.penalties))
+    await waste_gossip(harness, "alice")
     wire = harness.wire()
     for peer in (PEER, PeerId(b"q" * 32), PeerId(b"r" * 32)):
         harness.admission.on_gossip(peer, [wire])

@@ -1,0 +1,106 @@
+"""No customer, organisation or validator can make others pay for it in admission or gossip."""
+
+from collections.abc import Sequence
+from itertools import cycle
+from typing import Final
+
+import pytest
+
+from ledger.crypto import SigningKey
+from ledger.instruments.accounts import SetKeys
+from ledger.instruments.assets import CreateAsset
+from ledger.records import AssetClass, KeyWeight
+from ledger.transaction import DecodedTransaction
+from node.core.clock import now_ms
+from p2p.messages import TransactionBatch
+from tests.testbed.bed import network
+from tests.testbed.clients import PATIENCE_S, Clients, address_of, key_of
+from tests.testbed.faulty import Faulty, withhold
+from tests.testbed.host import Host
+
+pytestmark = pytest.mark.slow
+
+CUSTOMER: Final = "account/dave"
+
+
+def large_operations(label: str, operations: int = 100) -> list[CreateAsset]:
+    """Return operations of about 560 bytes each. They pass admission, and fail in a block."""
+    issuer = address_of(label)
+    return [CreateAsset(None, "x-1/AB", "n" * 512, AssetClass.VOUCHER, 0, issuer)] * operations
+
+
+def lose_gossip(host: Host) -> None:
+    """Lose all gossip that a host sends, until its ``tamper`` is reset."""
+    Faulty(host).add(withhold, TransactionBatch)
+
+
+def plant(host: Host, transactions: Sequence[DecodedTransaction]) -> None:
+    """Put transactions into one mempool, as if their gossip had been lost."""
+    for transaction in transactions:
+        account = host.node.state.require_account(transaction.transaction.sender)
+        host.node.mempool.add(transaction, account.organisation, now_ms())
+
+
+# --- A paused observer ----------------------------------------------------------------------------
+
+
+def customer_key(host: Host) -> SigningKey:
+    """Return the key that the customer has in a host's state."""
+    [entry] = host.node.state.require_account(address_of(CUSTOMER)).keys
+    keys = map(key_of, (CUSTOMER, "second key", "third key"))
+    return next(key for key in keys if key.public_key == entry.public_key)
+
+
+def keep_changing_keys(clients: Clients, host: Host) -> None:
+    """Give the customer another key as soon as the last change is executed."""
+
+    async def change_keys() -> None:
+        for label in cycle(("second key", "third key", CUSTOMER)):
+            operation = SetKeys(None, (KeyWeight(key_of(label).public_key, 1),), 1, 1)
+            change = clients.sign(CUSTOMER, [operation], key=customer_key(host))
+            await host.node.admission.submit([change.wire])
+            await host.node.progress.wait_transaction(change.id, PATIENCE_S)
+
+    host.start(change_keys())
+
+
+@pytest.mark.parametrize("mode", ["expiring", "blocking", "keys"])
+def test_a_customer_that_gets_an_observer_paused_delays_nobody_else(mode: str) -> None:
+    """Its transactions are valid at the observer, but not at the validators, which are ahead.
+
+    They have expired there, or in the mode ``keys`` have a replaced key. Except in the mode
+    ``expiring``, large valid transactions of a second account compete for each resend.
+    """
+    with network(observers=1) as bed:
+        clients = Clients(bed)
+        validator, *_, observer = bed.hosts
+        bed.move_away(observer, 0.04)
+        if mode == "keys":
+            keep_changing_keys(clients, validator)
+        else:
+            clients.keep_paying(validator, period_s=0.07)
+        bed.wait(0.2)
+
+        def submit_stale() -> None:
+            head_ms = observer.node.chain.head().header.time_ms
+            until_ms = now_ms() + 100 if mode == "keys" else head_ms
+            key = customer_key(observer)
+            stale = clients.sign(CUSTOMER, large_operations(CUSTOMER), until_ms=until_ms, key=key)
+            clients.submit(observer, stale, client="customer")
+
+        def submit_lasting() -> None:
+            lasting = clients.sign("account/carol", large_operations("account/carol"))
+            clients.submit(observer, lasting, client="customer")
+
+        bed.every(0.02, submit_stale)
+        if mode != "expiring":
+            bed.every(0.2, submit_lasting)
+        rejected = validator.node.admission.rejected
+        bed.wait(2, lambda: rejected["too_many_rejections"])
+        assert rejected["too_many_rejections"]
+        probes = []
+        for _ in range(5):
+            probes.append(clients.probe(observer))
+            bed.wait(0.09)
+        bed.wait(1, lambda: all(probe.executed_s for probe in probes))
+        assert max(probe.latency_s for probe in probes) < 0.5
