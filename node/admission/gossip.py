@@ -4,13 +4,14 @@ A transaction from a client or an observer is relayed to every peer except its s
 from a validator is not relayed, because the first validator that received it has already sent it to
 all of its peers. A transaction therefore normally crosses each link only once.
 
-Gossip can be lost while a connection is down. The oldest pending transactions are therefore sent
-again periodically, and to each peer that connects. This is the only way into a block for the lost
+Gossip can be lost while a connection is down. Pending transactions are therefore sent again
+periodically, and to each peer that connects. This is the only way into a block for the lost
 transactions of a node that cannot propose: an observer, or a validator that is in quarantine or has
-lost its turns.
+lost its turns. Senders share a resend as they share a block, so a backlog delays only its owner.
 """
 
 from collections.abc import Callable, Iterator, Sequence
+from itertools import islice
 from typing import Final
 
 from consensus.ports import PeerId
@@ -31,7 +32,7 @@ BACKLOG_AFTER_MS: Final = 5_000
 """Age at which a pending transaction belongs to the *backlog*, which the leaders probably lack. It
 is well above the time that a transaction needs under full load or after a failed view."""
 BACKLOG_TRANSACTIONS: Final = 1_000
-"""Number of transactions in one resend of the backlog, and for a newly connected peer."""
+"""Number of transactions in one resend while there is a backlog, and for a newly connected peer."""
 RESEND_BYTES: Final = 256 * 1024
 """Limit on the total size of any resend. It bounds the delay for the messages that follow, and the
 cost of a peer that reconnects repeatedly."""
@@ -64,44 +65,45 @@ class Gossip:
                 self._network.gossip(wires, exclude=(source,))
 
     def resend_overdue(self, now_ms: TimeMs) -> None:
-        """Send the oldest overdue transactions again, to every peer whose link has room."""
+        """Send some overdue transactions again, to every peer whose link has room."""
         height = self._core.progress.height
-        wires = self._overdue(now_ms, RESEND_AFTER_MS, RESEND_TRANSACTIONS)
+        overdue = list(self._admissible_entries(now_ms, RESEND_AFTER_MS))
+        count = RESEND_TRANSACTIONS
         # While no block becomes final, the leaders could not use a backlog. Sending it would only
         # delay the votes and blocks that the network needs in order to resume.
         if height > self._last_resend_height:
-            backlog = self._overdue(now_ms, BACKLOG_AFTER_MS, BACKLOG_TRANSACTIONS)
-            wires = max(wires, backlog, key=len)
+            oldest = overdue[:BACKLOG_TRANSACTIONS]
+            backlog = sum(_is_overdue(entry, now_ms, BACKLOG_AFTER_MS) for entry in oldest)
+            count = max(count, backlog)
         self._last_resend_height = height
-        if wires:
-            # On a congested link, the first copy may still be waiting, and a repeat would take the
-            # place of a new transaction.
-            self._network.gossip(wires, exclude=self._network.congested())
+        # On a congested link, the first copy may still be waiting, and a repeat would take the
+        # place of a new transaction.
+        self._resend(overdue, count, exclude=self._network.congested())
 
     def on_connected(self, peer: PeerId) -> None:
         """Send the oldest pending transactions to a newly connected peer."""
-        wires = self._overdue(self._core.now_ms(), after_ms=0, count=BACKLOG_TRANSACTIONS)
-        if wires:
-            # Gossip has no recipient argument, so every other peer is excluded instead.
-            others = [other for other in self._network.connected() if other != peer]
-            self._network.gossip(wires, exclude=others)
+        # Only the oldest are considered, because a peer can reconnect often.
+        entries = self._admissible_entries(self._core.now_ms(), after_ms=0)
+        # Gossip has no recipient argument, so every other peer is excluded instead.
+        others = [other for other in self._network.connected() if other != peer]
+        self._resend(list(islice(entries, BACKLOG_TRANSACTIONS)), BACKLOG_TRANSACTIONS, others)
 
-    def _overdue(self, now_ms: TimeMs, after_ms: int, count: int) -> list[bytes]:
-        """Return the oldest ``count`` overdue transactions, or as many as fit ``RESEND_BYTES``."""
-        core = self._core
-        rules = pending_rules(core, now_ms)
-        wires: list[bytes] = []
-        total_bytes = 0
-        for entry in overdue_entries(core.mempool, now_ms, after_ms):
-            if not is_admissible(rules, entry.transaction):
-                # Its sender has been frozen or has new keys, for example. Peers would reject every
-                # repeat and charge this node for it, and the later transactions would get no turn.
-                continue
-            total_bytes += len(entry.transaction.wire)
-            if len(wires) == count or total_bytes > RESEND_BYTES:
-                break
-            wires.append(entry.transaction.wire)
-        return wires
+    def _resend(self, entries: Sequence[Entry], count: int, exclude: Sequence[PeerId]) -> None:
+        """Send a fair selection of at most ``count`` transactions and ``RESEND_BYTES``."""
+        chosen = self._core.mempool.select_fairly(entries, count_max=count, bytes_max=RESEND_BYTES)
+        if chosen:
+            self._network.gossip([transaction.wire for transaction in chosen], exclude=exclude)
+
+    def _admissible_entries(self, now_ms: TimeMs, after_ms: int) -> Iterator[Entry]:
+        """Yield the overdue transactions that peers would admit, oldest first.
+
+        A sender may have been frozen or have new keys, for example. Peers would reject every repeat
+        and charge this node for it, and the later transactions would get no turn.
+        """
+        rules = pending_rules(self._core, now_ms)
+        for entry in overdue_entries(self._core.mempool, now_ms, after_ms):
+            if is_admissible(rules, entry.transaction):
+                yield entry
 
 
 def pending_rules(core: Core, now_ms: TimeMs) -> AdmissionRules:
@@ -121,12 +123,14 @@ def is_admissible(rules: AdmissionRules, transaction: DecodedTransaction) -> boo
 
 
 def overdue_entries(mempool: Mempool, now_ms: TimeMs, after_ms: int) -> Iterator[Entry]:
-    """Yield the transactions that have been pending for ``after_ms``, oldest first.
-
-    A transaction also counts as overdue if its arrival time is later than ``now_ms``. In that case
-    the clock has been set back, and could take hours to reach the arrival time again.
-    """
+    """Yield the transactions that have been pending for ``after_ms``, oldest first."""
     for entry in mempool.oldest(len(mempool)):
-        if entry.received_ms <= now_ms < entry.received_ms + after_ms:
+        if not _is_overdue(entry, now_ms, after_ms):
             return
         yield entry
+
+
+def _is_overdue(entry: Entry, now_ms: TimeMs, after_ms: int) -> bool:
+    # If the arrival time is later than `now_ms`, the clock has been set back, and could take hours
+    # to reach that time again.
+    return not entry.received_ms <= now_ms < entry.received_ms + after_ms

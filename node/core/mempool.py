@@ -405,15 +405,35 @@ class Mempool:
         ]
         if not entries:
             return []
+        weight_max = min(target_weight + entries[0].transaction.weight, parameters.block_weight_max)
+        return self.select_fairly(
+            entries,
+            count_max=parameters.block_transactions_max,
+            bytes_max=parameters.block_bytes_max,
+            weight_max=weight_max,
+        )
+
+    def select_fairly(
+        self,
+        entries: Sequence[Entry],
+        *,
+        count_max: int,
+        bytes_max: int,
+        weight_max: int = WEIGHT_MAX,
+    ) -> list[DecodedTransaction]:
+        """Return the transactions of ``entries`` that get space within the limits, in their order.
+
+        If not all fit, organisations and their senders share the space (:meth:`_fair_order`).
+        """
         transactions = [entry.transaction for entry in entries]
-        weight_left = min(target_weight + transactions[0].weight, parameters.block_weight_max)
-        bytes_left = parameters.block_bytes_max
-        fits_in_block = (
-            len(transactions) <= parameters.block_transactions_max
+        weight_left = weight_max
+        bytes_left = bytes_max
+        do_all_fit = (
+            len(transactions) <= count_max
             and sum(item.weight for item in transactions) <= weight_left
             and sum(len(item.wire) for item in transactions) <= bytes_left
         )
-        if fits_in_block:
+        if do_all_fit:
             return transactions
         chosen = []
         blocked_senders = set()
@@ -428,12 +448,12 @@ class Mempool:
             weight_left -= transaction.weight
             bytes_left -= len(transaction.wire)
             chosen.append(index)
-            if len(chosen) == parameters.block_transactions_max:
+            if len(chosen) == count_max:
                 break
         return [transactions[index] for index in sorted(chosen)]
 
     def _fair_order(self, entries: Sequence[Entry]) -> list[int]:
-        """Return the indexes of the entries in the order in which they get space in a block.
+        """Return the indexes of the entries in the order in which they get space.
 
         There are two sorts. The first makes senders take turns: a transaction's rank is the total
         weight of its sender's older transactions. The second makes organisations take turns: the

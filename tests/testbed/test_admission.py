@@ -8,9 +8,11 @@ import pytest
 
 from ledger.crypto import SigningKey
 from ledger.instruments.accounts import SetKeys
-from ledger.instruments.assets import CreateAsset
+from ledger.instruments.assets import CreateAsset, Transfer
 from ledger.records import AssetClass, KeyWeight
 from ledger.transaction import DecodedTransaction
+from ledger.values import Amount
+from mbi.localnet.genesis import DEV_ASSET
 from node.core.clock import now_ms
 from p2p.messages import TransactionBatch
 from tests.testbed.bed import network
@@ -104,3 +106,26 @@ def test_a_customer_that_gets_an_observer_paused_delays_nobody_else(mode: str) -
             bed.wait(0.09)
         bed.wait(1, lambda: all(probe.executed_s for probe in probes))
         assert max(probe.latency_s for probe in probes) < 0.5
+
+
+# --- Resending ------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("transactions", "operations"), [(48, 100), (400, 1)], ids=["large", "numerous"]
+)
+def test_the_backlog_of_one_organisation_does_not_delay_the_resend_for_another(
+    transactions: int, operations: int
+) -> None:
+    with network(observers=1) as bed:
+        clients = Clients(bed)
+        observer = bed.hosts[-1]
+        lose_gossip(observer)
+        labels = ["account/alice", "account/bob"] * (transactions // 2)
+        plant(observer, [clients.sign(one, large_operations(one, operations)) for one in labels])
+        transfer = Transfer(None, address_of("account/bob"), DEV_ASSET, Amount(1))
+        payment = clients.sign("account/company", [transfer])
+        assert clients.admit(observer, payment).status == "accepted"
+        bed.wait(2)
+        observer.tamper = None
+        assert bed.wait(30, lambda: observer.has_executed(payment.id)) < 1.5
