@@ -9,10 +9,13 @@ import pytest
 from ledger.crypto import SigningKey
 from ledger.instruments.accounts import SetKeys
 from ledger.instruments.assets import CreateAsset, Transfer
+from ledger.instruments.organisations import RegisterOrganisation
 from ledger.records import AssetClass, KeyWeight
 from ledger.transaction import DecodedTransaction
+from ledger.validators import Chamber
 from ledger.values import Amount
 from mbi.localnet.genesis import DEV_ASSET
+from node.core import mempool
 from node.core.clock import now_ms
 from p2p.messages import TransactionBatch
 from tests.testbed.bed import network
@@ -129,3 +132,32 @@ def test_the_backlog_of_one_organisation_does_not_delay_the_resend_for_another(
         bed.wait(2)
         observer.tamper = None
         assert bed.wait(30, lambda: observer.has_executed(payment.id)) < 1.5
+
+
+# --- Shares ---------------------------------------------------------------------------------------
+
+
+def test_organisations_that_join_leave_room_for_one_that_has_nothing_pending(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    for limit in ("WEIGHT_MAX", "SHARED_WEIGHT", "ADMISSION_LIMIT_MIN", "ADMISSION_LIMIT_MAX"):
+        monkeypatch.setattr(mempool, limit, getattr(mempool, limit) // 10)
+    with network(observers=1) as bed:
+        clients = Clients(bed)
+        observer = bed.hosts[-1]
+        names = [f"bank-{number}" for number in range(40)]
+        operations = []
+        for name in names:
+            keys = (KeyWeight(key_of(name).public_key, 1),)
+            operations.append(
+                RegisterOrganisation(None, name, name, Chamber.COMMERCIAL, keys, 1, 1)
+            )
+        clients.finalize(observer, clients.sign("admin/gov-1", operations))
+        lose_gossip(observer)
+        requests = []
+        for name in names:
+            flood = [clients.sign(name, large_operations(name, 10)) for _ in range(9)]
+            requests.append(clients.submit(observer, *flood, client=name))
+        bed.wait(PATIENCE_S, lambda: all(request.done() for request in requests))
+        assert observer.node.admission.rejected["mempool_full"]
+        assert clients.admit(observer, clients.payment()).status == "accepted"
