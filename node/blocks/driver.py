@@ -296,14 +296,13 @@ class Driver:
             core.used_ids.add_block(header.time_ms, block.transactions)
             latencies_s = core.mempool.remove_finalized(block.transactions, now_ms)
             latencies_s = without_clock_moves(latencies_s, now_ms)
-            expired_ids = core.mempool.expire(header.time_ms)
+            core.mempool.expire(header.time_ms)
         if block.is_boundary or outcome.schedule is not None:
             core.epochs.reload()
         self._pool.prune(header.height)
         core.progress.on_executed(
             header.height, header.time_ms, block.transactions, now_ms, latencies_s
         )
-        core.progress.wake_waiters(expired_ids)
         core.post(ports.Executed(header.height))
         if block.is_boundary and certificate is not None:
             self._open_epoch(certificate)

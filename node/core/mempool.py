@@ -1,9 +1,9 @@
 """The mempool holds validated transactions until they are in a final block.
 
 A transaction enters after its encoding, its sender's authority and its signatures have been
-checked. It leaves when its block is final, or when no block can include it any more. In the second
-case, the mempool remembers the reason so that the client can look it up by transaction id. A
-transaction that admission would now reject leaves without a reason (``node.admission.recheck``).
+checked. It leaves when its block is final, or when it has expired. In the second case, the mempool
+remembers the reason so that the client can look it up by transaction id. A transaction that
+admission would now reject leaves without a reason, because it may become valid again.
 
 All limits are in transaction *weight*, an estimate of CPU time that also grows with size
 (``ledger.weight``). Separately, the validators give each organisation a *throughput weight*.
@@ -16,13 +16,13 @@ than a transaction that a peer relays by gossip.
 """
 
 from collections import Counter, OrderedDict, defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import filterfalse, islice
-from typing import Final, Literal, NamedTuple
+from typing import Final, NamedTuple
 
 from msgspec import Struct
 
-from ledger.errors import Expired, TooLarge
+from ledger.errors import Expired
 from ledger.records import Parameters
 from ledger.transaction import DecodedTransaction
 from ledger.values import TIME_MS_MAX, Digest, TimeMs, time_text
@@ -55,13 +55,12 @@ THROUGHPUT_WINDOW_S: Final = 5
 
 
 class Dropped(NamedTuple):
-    """The reason why a formerly pending transaction can never become final.
+    """The reason for a formerly pending transaction that has expired, and can never become final.
 
     A client that sees this may sign the payment again. If the original transaction could still
     become final, the client might pay twice.
     """
 
-    stage: Literal["rejected", "expired"]
     code: str
     detail: str
 
@@ -96,9 +95,19 @@ class Entry(Struct, frozen=True, gc=False):
 class Mempool:
     """Pending transactions, in order of arrival."""
 
-    def __init__(self, weights: Mapping[str, int]) -> None:
-        """Create an empty mempool. See :meth:`set_weights` for ``weights``."""
+    def __init__(
+        self,
+        weights: Mapping[str, int],
+        on_dropped: Callable[[Iterable[Digest]], None] = lambda _ids: None,
+    ) -> None:
+        """Create an empty mempool.
+
+        Args:
+            weights: See :meth:`set_weights`.
+            on_dropped: Receives the ids of the transactions that leave without a final block.
+        """
         self.set_weights(weights)
+        self._on_dropped = on_dropped
         self._by_hash: dict[Digest, Entry] = {}
         self._by_id: dict[Digest, Entry] = {}
         self._weight_by_organisation: defaultdict[str, int] = defaultdict(int)
@@ -326,48 +335,46 @@ class Mempool:
         best_throughput = max([ADMISSION_LIMIT_MIN, *self._finalized_by_second.values()])
         self.admission_limit = min(ADMISSION_LIMIT_MAX, best_throughput)
 
-    def expire(self, final_ms: TimeMs) -> list[Digest]:
-        """Drop the transactions that expired before ``final_ms``, and return their ids.
+    def expire(self, final_ms: TimeMs) -> None:
+        """Drop the transactions that expired before ``final_ms``.
 
         ``final_ms`` is the timestamp of the latest final block. The local clock cannot decide
         expiry, because a leader may still include a transaction until a block with a timestamp
         after the transaction's expiry is final.
         """
         if final_ms <= self._earliest_expiry_ms:
-            return []
+            return
         # A full scan costs 0.1 us per transaction, which is cheaper than maintaining a heap.
         transactions = [entry.transaction for entry in self._by_hash.values()]
         expired = [item for item in transactions if item.transaction.until_ms < final_ms]
         for transaction in expired:
-            self._remove(transaction.id)
+            self.forget(transaction.id)
             detail = (
                 f"the transaction was valid until {time_text(transaction.transaction.until_ms)}, "
                 f"and a block dated {time_text(final_ms)} is final; sign it again"
             )
-            self._record_drop(transaction.id, Dropped("expired", Expired.code, detail))
+            self._record_drop(transaction.id, Dropped(Expired.code, detail))
         expiries_ms = (entry.transaction.transaction.until_ms for entry in self._by_hash.values())
         self._earliest_expiry_ms = min(expiries_ms, default=TimeMs(TIME_MS_MAX))
-        return [transaction.id for transaction in expired]
 
     def apply_parameters(self, parameters: Parameters, now_ms: TimeMs) -> None:
-        """Drop the transactions that no block may include under new network parameters."""
+        """Drop the transactions that no block may include under new network parameters.
+
+        No reason is recorded. The parameters may change back, and an expiry that is too far ahead
+        comes closer.
+        """
         size_max = min(parameters.transaction_bytes_max, parameters.block_bytes_max)
         latest_expiry_ms = now_ms + parameters.validity_window_ms
         for entry in list(self._by_id.values()):
             transaction = entry.transaction
-            size = len(transaction.wire)
-            if size > size_max:
-                detail = f"the transaction has {size} bytes, and the limit is now {size_max} bytes"
-                self._record_drop(transaction.id, Dropped("rejected", TooLarge.code, detail))
-                self._remove(transaction.id)
-            elif transaction.transaction.until_ms > latest_expiry_ms:
-                # The expiry is too far ahead for the new validity window. No reason is recorded,
-                # because the transaction becomes valid again as its expiry gets closer.
+            is_too_large = len(transaction.wire) > size_max
+            if is_too_large or transaction.transaction.until_ms > latest_expiry_ms:
                 self.forget(transaction.id)
 
     def forget(self, transaction_id: Digest) -> None:
-        """Remove a transaction that another node may still include, and so record no reason."""
+        """Remove a transaction that is in no final block, without recording a reason."""
         self._remove(transaction_id)
+        self._on_dropped([transaction_id])
 
     def _record_drop(self, transaction_id: Digest, reason: Dropped) -> None:
         self._drop_reasons[transaction_id] = reason

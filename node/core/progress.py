@@ -145,7 +145,7 @@ class Progress:
         return self.height
 
     async def wait_transaction(self, transaction_id: Digest, timeout_s: float) -> None:
-        """Wait until a transaction is executed or expires, or until the timeout passes."""
+        """Wait until a transaction is executed or leaves the mempool, or until the timeout."""
         if self._have_waits_ended:
             return
         event = self._transaction_events.setdefault(transaction_id, asyncio.Event())

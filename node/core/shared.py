@@ -54,6 +54,7 @@ class Core:
         self.used_ids = database.used_ids
         self.epochs = Epochs(database.chain, database.state)
         self.progress = Progress(database.chain)
-        self.mempool = Mempool(weights={})  # The organisations' weights are set later.
+        # The organisations' weights are set later.
+        self.mempool = Mempool(weights={}, on_dropped=self.progress.wake_waiters)
         self.cpu_timers = CpuTimers()
         self.metrics = Metrics()

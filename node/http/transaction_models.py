@@ -216,9 +216,9 @@ def find_outcome(node: Node, transaction_id: Digest, *, with_events: bool = Fals
     if node.mempool.get_by_id(transaction_id) is not None:
         return Outcome(id=transaction_id, status="pending", detail=node.readiness.reason)
     dropped = node.mempool.drop_reason(transaction_id)
-    if dropped is not None:  # It was pending once, and its `stage` is "rejected" or "expired".
+    if dropped is not None:
         return Outcome(
-            id=transaction_id, status=dropped.stage, code=dropped.code, detail=dropped.detail
+            id=transaction_id, status="expired", code=dropped.code, detail=dropped.detail
         )
     return Outcome(
         id=transaction_id,

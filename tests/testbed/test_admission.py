@@ -5,10 +5,13 @@ from itertools import cycle
 from typing import Final
 
 import pytest
+from msgspec.structs import replace
 
+from ledger.block import TRANSACTION_BYTES_MIN
 from ledger.crypto import SigningKey
 from ledger.instruments.accounts import SetKeys
 from ledger.instruments.assets import CreateAsset, Transfer
+from ledger.instruments.governance import SetParameters
 from ledger.instruments.organisations import RegisterOrganisation
 from ledger.records import AssetClass, KeyWeight
 from ledger.transaction import DecodedTransaction
@@ -17,6 +20,7 @@ from ledger.values import Amount
 from mbi.localnet.genesis import DEV_ASSET
 from node.core import mempool
 from node.core.clock import now_ms
+from node.http.transaction_models import find_outcome
 from p2p.messages import TransactionBatch
 from tests.testbed.bed import network
 from tests.testbed.clients import PATIENCE_S, Clients, address_of, key_of
@@ -161,3 +165,50 @@ def test_organisations_that_join_leave_room_for_one_that_has_nothing_pending(
         bed.wait(PATIENCE_S, lambda: all(request.done() for request in requests))
         assert observer.node.admission.rejected["mempool_full"]
         assert clients.admit(observer, clients.payment()).status == "accepted"
+
+
+# --- Removed transactions -------------------------------------------------------------------------
+
+
+def test_a_transaction_above_a_lowered_size_limit_is_unknown_and_can_still_succeed() -> None:
+    with network(observers=1) as bed:
+        clients = Clients(bed)
+        validator, *_, observer = bed.hosts
+        issuer = address_of("account/issuer")
+        assets = [
+            CreateAsset(None, f"issuer/V{number}", "n" * 512, AssetClass.VOUCHER, 0, issuer)
+            for number in range(40)
+        ]
+        large = clients.sign("account/issuer", assets)
+        lose_gossip(observer)
+        assert clients.admit(observer, large).status == "accepted"
+        original = validator.node.state.parameters
+        smaller = replace(original, transaction_bytes_max=TRANSACTION_BYTES_MIN)
+        clients.govern(validator, SetParameters(smaller))
+        clients.govern(validator, SetParameters(original))
+        assert find_outcome(observer.node, large.id).status == "unknown"
+        clients.finalize(validator, large)
+
+
+@pytest.mark.parametrize("cause", ["size limit", "validity window", "new key"])
+def test_the_wait_for_a_transaction_ends_when_the_node_removes_it(cause: str) -> None:
+    with network(observers=1) as bed:
+        clients = Clients(bed)
+        validator, *_, observer = bed.hosts
+        transaction = clients.sign(CUSTOMER, large_operations(CUSTOMER))
+        plant(observer, [transaction])
+        lose_gossip(observer)
+        wait = observer.start(observer.node.progress.wait_transaction(transaction.id, PATIENCE_S))
+        parameters = validator.node.state.parameters
+        if cause == "size limit":
+            changed = replace(parameters, transaction_bytes_max=TRANSACTION_BYTES_MIN)
+            clients.govern(validator, SetParameters(changed))
+        elif cause == "validity window":
+            changed = replace(parameters, validity_window_ms=60_000)
+            clients.govern(validator, SetParameters(changed))
+        else:
+            operation = SetKeys(None, (KeyWeight(key_of("second key").public_key, 1),), 1, 1)
+            clients.finalize(validator, clients.sign(CUSTOMER, [operation]))
+        bed.wait(3, lambda: not observer.node.mempool)
+        assert find_outcome(observer.node, transaction.id).status == "unknown"
+        assert wait.done()

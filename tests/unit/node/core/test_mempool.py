@@ -5,7 +5,7 @@ import pytest
 
 from ledger.genesis import DEFAULT_PARAMETERS
 from ledger.transaction import DecodedTransaction
-from ledger.values import TimeMs
+from ledger.values import Digest, TimeMs
 from node.core import mempool as module
 from node.core.mempool import Mempool
 from tests.support.chain import Chain
@@ -167,13 +167,17 @@ def test_a_final_transaction_removes_its_variant_but_no_other_with_its_nonce() -
 
 def test_an_expired_transaction_is_dropped_with_a_reason() -> None:
     transaction = payment()
-    pool = mempool_with(transaction)
-    assert pool.expire(TimeMs(NOW + 60_000)) == []
-    assert pool.expire(TimeMs(NOW + 60_001)) == [transaction.id]
+    dropped: list[Digest] = []
+    pool = Mempool({}, on_dropped=dropped.extend)
+    pool.add(transaction, "bank", NOW)
+    pool.expire(TimeMs(NOW + 60_000))
+    assert dropped == []
+    pool.expire(TimeMs(NOW + 60_001))
     outcome = pool.drop_reason(transaction.id)
     assert outcome is not None
-    assert (outcome.stage, outcome.code) == ("expired", "expired")
-    assert pool.expire(TimeMs(NOW + 62_000)) == []
+    assert outcome.code == "expired"
+    pool.expire(TimeMs(NOW + 62_000))
+    assert dropped == [transaction.id]
 
 
 def test_a_transaction_past_its_expiry_is_not_selected_but_calls_for_a_later_block() -> None:
@@ -194,24 +198,18 @@ def test_the_oldest_drop_reasons_are_evicted_first(monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(module, "DROP_REASONS_MAX", 2)
     transactions = [payment() for _ in range(3)]
     pool = mempool_with(*transactions)
-    ids = pool.expire(TimeMs(NOW + 60_001))
-    assert [pool.drop_reason(transaction_id) is None for transaction_id in ids] == [
-        True,
-        False,
-        False,
-    ]
+    pool.expire(TimeMs(NOW + 60_001))
+    assert [pool.drop_reason(one.id) is None for one in transactions] == [True, False, False]
 
 
-def test_a_lower_size_limit_drops_large_transactions_with_a_reason() -> None:
+def test_a_lower_size_limit_drops_large_transactions_without_a_reason() -> None:
     """Every validator would reject a proposal that contains such a transaction."""
     small, large = payment(), payment(payments=9)
     pool = mempool_with(small, large)
     limits = msgspec.structs.replace(DEFAULT_PARAMETERS, transaction_bytes_max=len(small.wire))
     pool.apply_parameters(limits, NOW)
     assert [entry.transaction for entry in pool.oldest(100)] == [small]
-    dropped = pool.drop_reason(large.id)
-    assert dropped is not None
-    assert (dropped.stage, dropped.code) == ("rejected", "too_large")
+    assert pool.drop_reason(large.id) is None, "the limit may be raised again"
 
 
 def test_a_shorter_validity_window_drops_transactions_that_expire_too_late() -> None:

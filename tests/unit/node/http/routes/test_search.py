@@ -180,7 +180,8 @@ async def test_pending_and_expired_transactions_are_found() -> None:
 
     node.mempool.add(decoded, "bank", TimeMs(0))
     await assert_found()
-    assert node.mempool.expire(TimeMs(decoded.transaction.until_ms + 1)) == [decoded.id]
+    node.mempool.expire(TimeMs(decoded.transaction.until_ms + 1))
+    assert not node.mempool
     await assert_found()
 
 

@@ -86,15 +86,14 @@ def test_operations_provide_names_and_decimals_even_without_events(served: Serve
     assert found["decimals"] == {"issuer/MYR": 2}
 
 
-@pytest.mark.parametrize("stage", ["expired", "rejected"])
 def test_dropped_transaction_reports_the_reason(
-    served: Served, monkeypatch: pytest.MonkeyPatch, stage: Any
+    served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A transaction is dropped from the mempool when no block can include it any more."""
-    dropped = Dropped(stage, "a_code", "an explanation")
+    dropped = Dropped("a_code", "an explanation")
     monkeypatch.setattr(served.node.mempool, "drop_reason", lambda _id: dropped)
     found = served.api.get(f"/v1/transactions/{'ab' * 32}")
-    assert (found["status"], found["code"], found["detail"]) == dropped
+    assert (found["status"], found["code"], found["detail"]) == ("expired", *dropped)
     assert (found["height"], found["index"]) == (None, None)
 
 
