@@ -8,6 +8,9 @@ Gossip can be lost while a connection is down. Pending transactions are therefor
 periodically, and to each peer that connects. This is the only way into a block for the lost
 transactions of a node that cannot propose: an observer, or a validator that is in quarantine or has
 lost its turns. Senders share a resend as they share a block, so a backlog delays only its owner.
+
+A faulty validator can send a transaction to one validator alone, which would then time out an idle
+leader. A validator that has waited for a while therefore *forwards* a transaction to the leader.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -82,11 +85,14 @@ class Gossip:
 
     def on_connected(self, peer: PeerId) -> None:
         """Send the oldest pending transactions to a newly connected peer."""
-        # Only the oldest are considered, because a peer can reconnect often.
+        self.send_oldest(peer, BACKLOG_TRANSACTIONS)
+
+    def send_oldest(self, peer: PeerId, count: int) -> None:
+        """Send one peer up to ``count`` of the oldest transactions that it would admit."""
         entries = self._admissible_entries(self._core.now_ms(), after_ms=0)
         # Gossip has no recipient argument, so every other peer is excluded instead.
         others = [other for other in self._network.connected() if other != peer]
-        self._resend(list(islice(entries, BACKLOG_TRANSACTIONS)), BACKLOG_TRANSACTIONS, others)
+        self._resend(list(islice(entries, count)), count, exclude=others)
 
     def _resend(self, entries: Sequence[Entry], count: int, exclude: Sequence[PeerId]) -> None:
         """Send a fair selection of at most ``count`` transactions and ``RESEND_BYTES``."""

@@ -86,6 +86,7 @@ class Driver:
         new_nonce: Callable[[], bytes],
         charging: Charging = nullcontext,
         has_admissible: Callable[[], bool] = lambda: True,
+        on_work: Callable[[], None] = lambda: None,
     ) -> None:
         """Restore the engine and the unexecuted blocks from the database.
 
@@ -100,6 +101,7 @@ class Driver:
             new_nonce: Returns random bytes by which an engine recognizes responses to its requests.
             charging: Returns a context manager that charges the enclosed CPU time to a given peer.
             has_admissible: Returns whether peers would admit any of the pending transactions.
+            on_work: Called whenever the engine is told that a block is needed.
 
         Raises:
             StoreCorrupt: A stored vote, certificate or block is damaged.
@@ -113,6 +115,7 @@ class Driver:
         self._new_nonce = new_nonce
         self._charging = charging
         self._has_admissible = has_admissible
+        self._on_work = on_work
         self._backlogs: Counter[ports.PeerId] = Counter()
         """Number of each peer's messages in the inbox."""
         self._deferred_stores: list[ports.Store] = []
@@ -237,6 +240,15 @@ class Driver:
         if has_work or self._has_reported_work:
             self._has_reported_work = has_work
             self._core.post(ports.WorkChanged(has_work))
+        if has_work:
+            self._on_work()
+
+    def awaited_leader(self) -> ports.PeerId | None:
+        """Return the leader if this node is another validator, and needs a block from it."""
+        status = self.replica.status()
+        if not self._has_reported_work or status.own_index in (None, status.leader):
+            return None
+        return ports.PeerId(self.replica.config.validators[status.leader].node_key)
 
     def _can_leader_have_work(self) -> bool:
         """Return whether the current leader can be expected to propose a block for our work.

@@ -1,6 +1,7 @@
 """No customer, organisation or validator can make others pay for it in admission or gossip."""
 
 from collections.abc import Sequence
+from functools import partial
 from itertools import cycle
 from typing import Final
 
@@ -21,11 +22,12 @@ from mbi.localnet.genesis import DEV_ASSET
 from node.core import mempool
 from node.core.clock import now_ms
 from node.http.transaction_models import find_outcome
-from p2p.messages import TransactionBatch
+from p2p.messages import Message, Priority, TransactionBatch
 from tests.testbed.bed import network
 from tests.testbed.clients import PATIENCE_S, Clients, address_of, key_of
 from tests.testbed.faulty import Faulty, withhold
 from tests.testbed.host import Host
+from tests.testbed.links import Sent
 
 pytestmark = pytest.mark.slow
 
@@ -212,3 +214,64 @@ def test_the_wait_for_a_transaction_ends_when_the_node_removes_it(cause: str) ->
         bed.wait(3, lambda: not observer.node.mempool)
         assert find_outcome(observer.node, transaction.id).status == "unknown"
         assert wait.done()
+
+
+# --- Private gossip -------------------------------------------------------------------------------
+
+
+def has_left_view(host: Host, view: int) -> bool:
+    return host.node.replica.view > view
+
+
+@pytest.mark.parametrize("delay_s", [0.002, 0.15])
+def test_gossip_to_one_validator_does_not_cost_an_idle_leader_its_view(delay_s: float) -> None:
+    with network() as bed:
+        clients = Clients(bed)
+        faulty, *honest = bed.in_leader_order()
+        bed.delay_s = lambda *_: delay_s
+        Faulty(faulty).stop_voting()
+        witness = honest[0]
+        for _ in range(8):
+            view = witness.node.replica.view
+            victim = next(host for host in honest if host is not bed.leader(view))
+            batch = TransactionBatch((clients.payment().wire,))
+            faulty.network.send(victim.peer_id, batch, priority=Priority.CONSENSUS)
+            bed.wait(5, partial(has_left_view, witness, view))
+            bed.wait(bed.random.uniform(0, 0.5))
+        views = bed.ended_views(witness)
+        turns = [view for view in views if bed.leader(view) is not faulty]
+        assert len(turns) > 3
+        assert [view for view in turns if views[view]] == []
+
+
+@pytest.mark.parametrize("delay_s", [0.002, 0.06])
+def test_an_honest_payment_crosses_each_link_once(delay_s: float) -> None:
+    with network() as bed:
+        clients = Clients(bed)
+        bed.delay_s = lambda *_: delay_s
+        gossiped: list[bytes] = []
+
+        def record(_target: Host, batch: Message) -> Sent:
+            assert isinstance(batch, TransactionBatch)
+            gossiped.extend(batch.wires)
+            return [(0, batch)]
+
+        for host in bed.hosts:
+            Faulty(host).add(record, TransactionBatch)
+        for host in bed.hosts:
+            clients.pay(host)
+            bed.wait(bed.random.uniform(0, 2))
+        stop = clients.keep_paying(bed.hosts[0])
+        bed.wait(1)
+        stop()
+        bed.wait(2)
+        assert len(gossiped) == 3 * len(set(gossiped))
+
+
+def test_an_idle_chain_does_not_wait_for_a_leader_that_has_stopped() -> None:
+    """Every validator must count another validator's gossip as work at once."""
+    with network() as bed:
+        leader, successor, *_ = bed.in_leader_order()
+        leader.crash()
+        bed.wait(5)
+        assert Clients(bed).pay(successor) < 0.2
