@@ -24,6 +24,7 @@ from node.http.collector import render_metrics
 from node.http.limits.connection import ConnectionTable
 from node.node import Node
 from p2p.identity import Identity
+from p2p.network import Network
 from storage.signer import claim_database
 from tests.support.chain import Chain
 
@@ -61,9 +62,14 @@ class _ObserverHome(OpenHome):
         self.owns_database = claim_database(self.store, self.node_id) == self.node_id
 
 
-def make_observer(chain: Chain, config: NodeConfig | None = None, path: Path = Path()) -> Node:
+def make_observer(
+    chain: Chain,
+    config: NodeConfig | None = None,
+    path: Path = Path(),
+    new_network: Callable[..., Network] = Network,
+) -> Node:
     """Return a node that reads a test chain. It is not started, and needs no closing."""
-    return Node(_ObserverHome(chain, config or NodeConfig(), path))
+    return Node(_ObserverHome(chain, config or NodeConfig(), path), new_network)
 
 
 async def until(condition: Callable[[], bool]) -> None:

@@ -12,7 +12,6 @@ from consensus.ports import PeerConnected, PeerDisconnected, PeerId, Received
 from ledger.block import transactions_root
 from ledger.validators import NULL_VALUE, Vote, VoteKind
 from ledger.values import Digest, Epoch, Height, Signature, TimeMs, View
-from node import node as node_module
 from node.admission.gossip import BACKLOG_AFTER_MS, RESEND_AFTER_MS, RESEND_TRANSACTIONS
 from node.blocks.driver import PEER_BACKLOG_MAX
 from node.home.config import NodeConfig, P2pConfig, PeerEntry
@@ -36,10 +35,9 @@ EVIDENCE = EvidenceMessage(*Chain(make_network()).double_vote())
 
 
 @pytest.fixture
-def network(monkeypatch: pytest.MonkeyPatch) -> Any:
+def network() -> Any:
     """Return the mock that replaces the network of the node."""
     network_class = create_autospec(Network)
-    monkeypatch.setattr(node_module, "Network", network_class)
     network_class.return_value.connected.return_value = [VALIDATOR, OBSERVER]
     network_class.return_value.congested.return_value = [OBSERVER]
     return network_class.return_value
@@ -49,7 +47,8 @@ def network(monkeypatch: pytest.MonkeyPatch) -> Any:
 def node(network: Mock) -> Node:
     """Return a node that is not running, with one configured peer and a mock network."""
     far = PeerEntry("far", OTHER.hex(), "198.51.100.7:26100")
-    return make_observer(Chain(make_network()), NodeConfig(p2p=P2pConfig(peers=(far,))))
+    config = NodeConfig(p2p=P2pConfig(peers=(far,)))
+    return make_observer(Chain(make_network()), config, new_network=Mock(return_value=network))
 
 
 def add_pending(node: Node, count: int, signer: str = "gov-1") -> list[bytes]:
