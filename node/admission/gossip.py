@@ -14,6 +14,7 @@ leader. A validator that has waited for a while therefore *forwards* a transacti
 """
 
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from itertools import islice
 from typing import Final
 
@@ -70,7 +71,7 @@ class Gossip:
     def resend_overdue(self, now_ms: TimeMs) -> None:
         """Send some overdue transactions again, to every peer whose link has room."""
         height = self._core.progress.height
-        overdue = list(self._admissible_entries(now_ms, RESEND_AFTER_MS))
+        overdue = list(overdue_entries(self._core.mempool, now_ms, RESEND_AFTER_MS))
         count = RESEND_TRANSACTIONS
         # While no block becomes final, the leaders could not use a backlog. Sending it would only
         # delay the votes and blocks that the network needs in order to resume.
@@ -81,7 +82,7 @@ class Gossip:
         self._last_resend_height = height
         # On a congested link, the first copy may still be waiting, and a repeat would take the
         # place of a new transaction.
-        self._resend(overdue, count, exclude=self._network.congested())
+        self._resend(overdue, count, now_ms, exclude=self._network.congested())
 
     def on_connected(self, peer: PeerId) -> None:
         """Send the oldest pending transactions to a newly connected peer."""
@@ -89,27 +90,26 @@ class Gossip:
 
     def send_oldest(self, peer: PeerId, count: int) -> None:
         """Send one peer up to ``count`` of the oldest transactions that it would admit."""
-        entries = self._admissible_entries(self._core.now_ms(), after_ms=0)
+        now_ms = self._core.now_ms()
+        rules = pending_rules(self._core, now_ms)
+        pending = overdue_entries(self._core.mempool, now_ms, after_ms=0)
+        admissible = (entry for entry in pending if is_admissible(rules, entry.transaction))
         # Gossip has no recipient argument, so every other peer is excluded instead.
         others = [other for other in self._network.connected() if other != peer]
-        self._resend(list(islice(entries, count)), count, exclude=others)
+        self._resend(list(islice(admissible, count)), count, now_ms, exclude=others)
 
-    def _resend(self, entries: Sequence[Entry], count: int, exclude: Sequence[PeerId]) -> None:
+    def _resend(
+        self, entries: Sequence[Entry], count: int, now_ms: TimeMs, exclude: Sequence[PeerId]
+    ) -> None:
         """Send a fair selection of at most ``count`` transactions and ``RESEND_BYTES``."""
-        chosen = self._core.mempool.select_fairly(entries, count_max=count, bytes_max=RESEND_BYTES)
+        # A sender may have been frozen or have new keys, for example. Peers would reject every
+        # repeat and charge this node for it, and the later transactions would get no turn.
+        is_eligible = partial(is_admissible, pending_rules(self._core, now_ms))
+        chosen = self._core.mempool.select_fairly(
+            entries, count_max=count, bytes_max=RESEND_BYTES, is_eligible=is_eligible
+        )
         if chosen:
             self._network.gossip([transaction.wire for transaction in chosen], exclude=exclude)
-
-    def _admissible_entries(self, now_ms: TimeMs, after_ms: int) -> Iterator[Entry]:
-        """Yield the overdue transactions that peers would admit, oldest first.
-
-        A sender may have been frozen or have new keys, for example. Peers would reject every repeat
-        and charge this node for it, and the later transactions would get no turn.
-        """
-        rules = pending_rules(self._core, now_ms)
-        for entry in overdue_entries(self._core.mempool, now_ms, after_ms):
-            if is_admissible(rules, entry.transaction):
-                yield entry
 
 
 def pending_rules(core: Core, now_ms: TimeMs) -> AdmissionRules:

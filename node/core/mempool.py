@@ -427,10 +427,12 @@ class Mempool:
         count_max: int,
         bytes_max: int,
         weight_max: int = WEIGHT_MAX,
+        is_eligible: Callable[[DecodedTransaction], bool] | None = None,
     ) -> list[DecodedTransaction]:
         """Return the transactions of ``entries`` that get space within the limits, in their order.
 
         If not all fit, organisations and their senders share the space (:meth:`_fair_order`).
+        ``is_eligible`` can exclude a transaction, and is called only for those that would fit.
         """
         transactions = [entry.transaction for entry in entries]
         weight_left = weight_max
@@ -440,7 +442,7 @@ class Mempool:
             and sum(item.weight for item in transactions) <= weight_left
             and sum(len(item.wire) for item in transactions) <= bytes_left
         )
-        if do_all_fit:
+        if do_all_fit and is_eligible is None:
             return transactions
         chosen = []
         blocked_senders = set()
@@ -451,6 +453,8 @@ class Mempool:
                 continue
             if transaction.weight > weight_left or len(transaction.wire) > bytes_left:
                 blocked_senders.add(sender)  # Its later transactions must not overtake this one.
+                continue
+            if is_eligible is not None and not is_eligible(transaction):
                 continue
             weight_left -= transaction.weight
             bytes_left -= len(transaction.wire)
