@@ -517,7 +517,8 @@ class FetchTask:
             self._process.fetcher.send_request(self, request)
         self._poll_count += 1
         if fetch.is_done:
-            self._on_done()
+            on_done, self._on_done = self._on_done, lambda: None  # Delivering can poll again.
+            on_done()
         else:
             self._process.after(fetch.wake_ms - now_ms, self._on_wakeup, self._poll_count)
 
