@@ -40,9 +40,11 @@ TIME_FORMATS: Final = (
     "milliseconds since the Unix epoch, an ISO 8601 time with its offset such as "
     "2027-01-31T17:00:00Z, or a date in UTC such as 2027-01-31"
 )
+_WITHIN_MILLISECOND: Final = re.compile("[.,][0-9]{3,}[1-9]")
+"""Matches a time between two milliseconds. ``datetime`` would drop digits after the sixth."""
 
 
-def _parse_time(text: str, *, time_of_day_ms: int) -> int:
+def _parse_time(text: str, *, time_of_day_ms: int, rounds_up: bool) -> int:
     """Parse one of the ``TIME_FORMATS``. A date alone gets the given time of day."""
     if re.fullmatch("[0-9]{1,16}", text):
         if 0 < int(text) < YEAR_2000_MS:
@@ -56,15 +58,19 @@ def _parse_time(text: str, *, time_of_day_ms: int) -> int:
     if moment is None or moment.tzinfo is None:
         raise ValueError(f"expected {TIME_FORMATS}; in a URL, write + as %2B")
     time_ms = (moment - UNIX_EPOCH) // timedelta(milliseconds=1)
+    if rounds_up and _WITHIN_MILLISECOND.search(text):
+        time_ms += 1
     return time_ms + time_of_day_ms if is_date else time_ms
 
 
-StartTime = Annotated[int, Parser(partial(_parse_time, time_of_day_ms=0))]
+# Blocks are dated in whole milliseconds. One at .616 is before .6169, as it is before .617, so both
+# ends of a period are rounded up.
+StartTime = Annotated[int, Parser(partial(_parse_time, time_of_day_ms=0, rounds_up=True))]
 # The end of a period is excluded. To include the whole day, a date stands for the next midnight.
-EndTime = Annotated[int, Parser(partial(_parse_time, time_of_day_ms=DAY_MS))]
+EndTime = Annotated[int, Parser(partial(_parse_time, time_of_day_ms=DAY_MS, rounds_up=True))]
 # A moment selects the last block at or before it. To include the whole day, a date stands for the
 # day's last millisecond.
-Moment = Annotated[int, Parser(partial(_parse_time, time_of_day_ms=DAY_MS - 1))]
+Moment = Annotated[int, Parser(partial(_parse_time, time_of_day_ms=DAY_MS - 1, rounds_up=False))]
 
 
 class AsOf(ResponseModel):

@@ -349,6 +349,22 @@ def test_a_date_means_a_whole_day_in_utc(ledger: Ledger, monkeypatch: pytest.Mon
     assert ledger.get(f"{path}&to={times[-1] + 5}")["code"] == "not_ready"
 
 
+@pytest.mark.parametrize("fraction", ["616999", "6161", "616000001"])
+def test_a_time_within_a_millisecond_is_after_a_block_of_that_millisecond(
+    ledger: Ledger, fraction: str
+) -> None:
+    time_ms = (ledger.chain.next_time_ms // 1000 + 1) * 1000 + 616
+    for block_ms in (time_ms, time_ms + 1):
+        ledger.chain.expect_ok("alice", pay("bob", 1), time_ms=block_ms)
+    moment = time_text(time_ms).replace(".616Z", f".{fraction}Z")
+    exact = time_text(time_ms).replace("Z", "000Z")
+    periods = {f"to={moment}": [time_ms], f"from={moment}": [time_ms + 1], f"to={exact}": []}
+    for period, times in periods.items():
+        lines = ledger.items(f"accounts/{ALICE}/statement?{period}")
+        assert [line["time_ms"] for line in lines] == times, period
+    assert ledger.get(f"accounts/{ALICE}/balances?at={moment}")["height"] == 1
+
+
 def test_a_period_that_has_not_ended_is_marked_as_partial(ledger: Ledger) -> None:
     ledger.chain.expect_ok("alice", pay("bob", 1))
     for query, is_partial in (("to=2999-01-01", True), ("to_height=1", False), ("", False)):
