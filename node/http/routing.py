@@ -249,10 +249,17 @@ async def wait_for_height(node: Node, height: Height) -> None:
     """Wait until a block is executed and stored.
 
     Raises:
-        HeightNotReached: That did not happen within ``HEIGHT_WAIT_S``.
+        HeightNotReached: No peer can bring the block, or it took longer than ``HEIGHT_WAIT_S``.
     """
     if height <= node.progress.height:
         return
+    # Behind a round-robin proxy, a wait in vain would delay every call of a client.
+    if not _may_reach(node, height):
+        raise HeightNotReached(
+            f"this node is at height {node.progress.height}, and no peer can bring height {height} "
+            "now (/readyz shows why); another node may be further ahead",
+            retry_after_s=1,
+        )
     try:
         async with asyncio.timeout(HEIGHT_WAIT_S):
             await node.progress.wait_above(Height(height - 1))
@@ -262,6 +269,19 @@ async def wait_for_height(node: Node, height: Height) -> None:
             f"within {HEIGHT_WAIT_S:g} s; another node may be further ahead",
             retry_after_s=1,
         ) from error
+
+
+def _may_reach(node: Node, height: Height) -> bool:
+    """Return whether the node has a block, can fetch it, or reaches a quorum that can make it."""
+    is_ready = node.readiness.reason is None
+    has_block = height <= node.state.height or node.progress.times_of(height) is not None
+    if is_ready or has_block:
+        return True
+    health = node.readiness.assess()
+    if health.state == "needs_snapshot":
+        return False
+    peer_heights = [peer.height or 0 for peer in node.network.peers() if peer.is_connected]
+    return health.voters.has_quorum or height <= max(peer_heights, default=0)
 
 
 # --- Pagination -----------------------------------------------------------------------------------

@@ -1,5 +1,6 @@
 """Behaviour that all routes share: ``min_height``, HEAD, chunked bodies, CORS and proxies."""
 
+import asyncio
 import json
 from contextlib import closing
 from http.client import HTTPConnection
@@ -9,9 +10,14 @@ from urllib.parse import urljoin
 import pytest
 from msgspec.structs import replace
 
+from ledger.values import Height
 from node.http import request_body, routing
+from node.http.problems import HeightNotReached
 from node.http.routing import ROUTES
 from tests.cluster.api import Api
+from tests.support.chain import Chain
+from tests.support.genesis import make_genesis
+from tests.support.node import make_observer
 from tests.unit.node.http.conftest import JSON, Served
 from tests.unit.node.http.limits.limited import (
     ATTACKER,
@@ -57,6 +63,20 @@ def test_height_that_is_not_reached_is_a_retryable_error(
     assert "retry" not in response.document["detail"], "a payer reads it after an unknown outcome"
     assert response.headers["Retry-After"] == "1"
     assert int(response.headers["MBI-Height"]) >= height
+
+
+async def test_a_node_that_is_cut_off_waits_only_for_a_block_that_it_has() -> None:
+    chain = Chain(make_genesis())
+    node = make_observer(chain)
+    node.readiness.update()
+    with pytest.raises(HeightNotReached, match="no peer can bring height 1"):
+        await routing.wait_for_height(node, Height(1))
+
+    node.progress.on_finalized(Height(1), chain.next_time_ms)
+    waiting = asyncio.create_task(routing.wait_for_height(node, Height(1)))
+    await asyncio.sleep(0)
+    node.progress.on_executed(Height(1), chain.next_time_ms, [], chain.next_time_ms, [])
+    await waiting
 
 
 def test_min_height_may_change_between_pages(served: Served) -> None:
