@@ -337,6 +337,9 @@ class Page[T](NamedTuple):
     """The position after which the next page starts, or None if this is the last page."""
     summary: ResponseModel | None = None
     """Fields that describe the whole list. The response has them beside `items`."""
+    height: Height | None = None
+    """For a list that is read from the state, the state's height, whose block may not be stored
+    yet. Any other list covers the blocks that were stored when the request began."""
 
 
 def encode_position(*numbers: int) -> bytes:
@@ -498,6 +501,7 @@ class Route:
 
         if self.is_paginated:
             request[CONNECTION].reserve(PAGE_MEMORY_BYTES)
+        stored_height = node.progress.height
         result = await self.function(node, **arguments)
         if isinstance(result, web.StreamResponse):
             return result
@@ -505,7 +509,7 @@ class Route:
         if not isinstance(result, Page):
             return JsonResponse(serialize(result))
         position = result.last_position
-        latest_height = node.progress.height
+        latest_height = stored_height if result.height is None else result.height
         items = []
         # Encode the items one at a time, so that other tasks can run between them.
         for item in result.items:

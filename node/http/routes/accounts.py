@@ -328,9 +328,9 @@ def _read_locked_amounts(node: Node, address: Address, page: PageRequest) -> Pag
     found = list(islice(_locked_amounts(node, address, page), page.limit + 1))
     items = [locked for _, locked in found[: page.limit]]
     if len(found) <= page.limit:
-        return Page(items, last_position=None)
+        return Page(items, last_position=None, height=node.state.height)
     last_position, _ = found[page.limit - 1]
-    return Page(items, last_position)
+    return Page(items, last_position, height=node.state.height)
 
 
 def _locked_amounts(

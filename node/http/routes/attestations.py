@@ -53,7 +53,8 @@ async def document_attestations(
     # On an idle chain, an attestation may have expired since the latest block, so check the clock.
     time_ms = max(now_ms(), node.chain.head().header.time_ms)
     items = [_describe(node, key, key.removeprefix(prefix).decode(), time_ms) for key in keys]
-    return Page(items, last_position=keys[-1].removeprefix(prefix) if has_more else None)
+    position = keys[-1].removeprefix(prefix) if has_more else None
+    return Page(items, position, height=node.state.height)
 
 
 def _describe(node: Node, key: bytes, organisation_id: str, time_ms: int) -> AttestationDetail:

@@ -53,7 +53,8 @@ def page_of_records(
         items = [node.state.asset(asset.id) for asset in items]
     if record_type.key_only_fields:
         items = [KeyedRecord(key, record) for key, record in zip(keys, items, strict=True)]
-    return Page(items, keys[-1].removeprefix(prefix) if has_more else None)
+    position = keys[-1].removeprefix(prefix) if has_more else None
+    return Page(items, position, height=node.state.height)
 
 
 @get("/v1/accounts")

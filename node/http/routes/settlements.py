@@ -23,7 +23,7 @@ from node.core.clock import now_ms
 from node.http.problems import NotFound
 from node.http.routes.records import read_records
 from node.http.routes.transactions import read_history
-from node.http.routing import Page, PageRequest, ResponseModel, get
+from node.http.routing import Page, PageRequest, ResponseModel, get, wait_for_height
 from node.http.transaction_models import (
     Party,
     Transaction,
@@ -110,9 +110,9 @@ async def settlements(node: Node, page: PageRequest) -> Page[SettlementState]:
     records = read_records(node, Settlement, page)
     items = []
     for key, _ in records.items:
-        items.append(describe_settlement(node, Digest(key.removeprefix(Settlement.prefix))))
+        items.append(await describe_settlement(node, Digest(key.removeprefix(Settlement.prefix))))
         await asyncio.sleep(0)  # Let other tasks run, because a transaction can be large.
-    return Page(items, records.last_position)
+    return Page(items, records.last_position, height=records.height)
 
 
 @get("/v1/settlements/{id}")
@@ -128,7 +128,7 @@ async def settlement(node: Node, id: Digest) -> SettlementDetail:
     Args:
         id: The id of the settlement or order, which is the hash of its terms.
     """
-    state = describe_settlement(node, id)
+    state = await describe_settlement(node, id)
     legs = state.legs or ()
     addresses = [address for leg in legs for address in (leg.giver, leg.receiver)]
     if isinstance(state.terms, OrderHold):
@@ -155,7 +155,7 @@ async def orders(node: Node, page: PageRequest) -> Page[OrderTransaction]:
     for transaction in transactions.items:
         assert transaction.events is not None
         holds = {
-            event.settlement.hex(): describe_settlement(node, event.settlement, transaction)
+            event.settlement.hex(): await describe_settlement(node, event.settlement, transaction)
             for event in transaction.events
             if isinstance(event, HoldOrdered)
         }
@@ -174,10 +174,15 @@ def _frozen_until_ms(node: Node, address: Address) -> TimeMs:
     return account.frozen_until_ms
 
 
-def describe_settlement(
+async def describe_settlement(
     node: Node, id_: Digest, creation: Transaction | None = None
 ) -> SettlementState:
-    """Describe a settlement. Pass the transaction that created it, if that is already loaded."""
+    """Describe a settlement. Pass the transaction that created it, if that is already loaded.
+
+    Raises:
+        NotFound: There is no such settlement.
+        HeightNotReached: The block that ended it was not stored in time.
+    """
     record = node.state.record(Settlement.key(id_))
     if not isinstance(record, Settlement):
         raise NotFound(f"there is no settlement or order with the id {id_.hex()}")
@@ -187,9 +192,14 @@ def describe_settlement(
     fields["ordered_by"] = record.agencies if is_joint else record.agencies[:1]
     fields["ended_by"] = ()
     if record.outcome is not SettlementOutcome.OPEN:
+        ended_by = _ending_agencies(node, id_)
+        if ended_by is None:
+            # The block may not be pruned, but still being written. The state already shows it.
+            await wait_for_height(node, node.state.height)
+            ended_by = _ending_agencies(node, id_)
         # The ledger deletes the terms when a settlement ends.
         creation = creation or _first_transaction(node, id_)
-        fields |= {"legs": None, "witnesses": None, "ended_by": _ending_agencies(node, id_)}
+        fields |= {"legs": None, "witnesses": None, "ended_by": ended_by}
         fields["ordered_by"] = None if record.is_order else ()
         if creation is not None:
             fields |= _original_fields(id_, creation)
@@ -199,7 +209,7 @@ def describe_settlement(
 
 
 def _ending_agencies(node: Node, id_: Digest) -> tuple[str, ...] | None:
-    """Return the agencies in the event that ended a settlement, or None if its block is pruned."""
+    """Return the agencies in the event that ended a settlement, or None if it is not stored."""
     topic = Topic.object(f"settlement:{id_.hex()}")
     for location in node.queries.locations(topic, None, newest_first=True):
         receipt = node.queries.receipt(location.height, location.index)

@@ -8,7 +8,8 @@ transaction's receipt, so a line can be read without adding up the lines before 
 
 import asyncio
 import re
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import aclosing
 from typing import Annotated, Final, Literal, NamedTuple
 
 from aiohttp import web
@@ -292,13 +293,15 @@ async def _read_lines(
     end = after
     for location in locations:
         resumed_line = after.line if after is not None and location == after.location else None
-        for line in _transaction_lines(node, statement, location, resumed_line, page):
-            if len(lines) == page.limit:
-                return lines, end
-            lines.append(line)
-            end = _Position(location, line.line)
-            if line.settlement is not None:
-                await asyncio.sleep(0)  # Its memo may have come from another large transaction.
+        new_lines = _transaction_lines(node, statement, location, resumed_line, page)
+        async with aclosing(new_lines):
+            async for line in new_lines:
+                if len(lines) == page.limit:
+                    return lines, end
+                lines.append(line)
+                end = _Position(location, line.line)
+                if line.settlement is not None:
+                    await asyncio.sleep(0)  # Its memo may have come from another large transaction.
         if end is None or end.location != location:
             # This transaction has no lines. The next page must nevertheless start after it.
             end = _Position(location, line=0)
@@ -306,9 +309,9 @@ async def _read_lines(
     return lines, None if history.next_cursor is None else end
 
 
-def _transaction_lines(
+async def _transaction_lines(
     node: Node, statement: _Statement, location: Location, after_line: int | None, page: PageRequest
-) -> Iterable[StatementLine]:
+) -> AsyncGenerator[StatementLine]:
     """Yield the statement's lines from one transaction, in the page's order.
 
     If ``after_line`` is not None, only the lines that follow that line number are yielded.
@@ -332,7 +335,7 @@ def _transaction_lines(
             # Whoever ends a settlement chooses that memo, and any account may open a hash lock.
             memo = creation_memo(node, movement.settlement)
         settlement = _current_settlement(node, movement.settlement)
-        ordered_by, ended_by = _agencies(node, movement.settlement, settlement)
+        ordered_by, ended_by = await _agencies(node, movement.settlement, settlement)
         description = None
         if settlement is not None:
             description = _describe_movement(movement.kind, settlement, by_agency=bool(ended_by))
@@ -368,7 +371,7 @@ def _current_settlement(node: Node, id_: Digest | None) -> Settlement | None:
     return record
 
 
-def _agencies(
+async def _agencies(
     node: Node, id_: Digest | None, settlement: Settlement | None
 ) -> tuple[Agencies | None, Agencies | None]:
     """Return the agencies that ordered a settlement, and those that ended it."""
@@ -376,7 +379,7 @@ def _agencies(
         return (), ()
     if not settlement.is_order and settlement.outcome is not SettlementOutcome.CANCELLED:
         return (), ()  # An agency can only cancel an exchange, so no block has to be read.
-    state = describe_settlement(node, id_)
+    state = await describe_settlement(node, id_)
     return state.ordered_by, state.ended_by
 
 
