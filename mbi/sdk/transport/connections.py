@@ -18,6 +18,7 @@ from urllib3.exceptions import (
     HTTPError,
     NewConnectionError,
     ReadTimeoutError,
+    SSLError,
 )
 
 from mbi.sdk.steps import RESPONSE_BYTES_MAX, Exchange, NoResponse, Response, ResponseTooLarge
@@ -50,6 +51,10 @@ class Connections:
             return NoResponse(error=cause, was_connected=False)
         except ReadTimeoutError:
             return NoResponse(error=TimeoutError("timed out"), was_connected=True)
+        except SSLError as error:
+            # With TLS 1.3, a server refuses a client only after the client's handshake has ended.
+            wrapped = error.args[0] if isinstance(error.args[0], OSError) else error
+            return NoResponse(error=wrapped, was_connected=True)
         except (HTTPError, ResponseTooLarge) as error:
             return NoResponse(error=error, was_connected=True)
 

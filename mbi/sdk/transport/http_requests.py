@@ -171,7 +171,12 @@ def _connection_failure(node: NodeUrl, request: HttpRequest, result: NoResponse)
             f"{RESPONSE_BYTES_MAX >> 20} MiB; ask for less, such as a shorter period"
         )
         return NodeFailure(Unreachable(message), is_permanent=True)
-    if not result.was_connected:
+    if reason := _tls_reason(error):
+        message = (
+            f"the TLS connection to {node} failed ({reason}); check the URL and the proxy's TLS "
+            "settings; only the SDK can present a client certificate, with `ssl_context`"
+        )
+    elif not result.was_connected:
         message = (
             f"node {node} cannot be reached ({error}); check the URL, or start a local network "
             "with `mbi dev`"
@@ -185,6 +190,17 @@ def _connection_failure(node: NodeUrl, request: HttpRequest, result: NoResponse)
             f"({type(error).__name__}); check the node, and any proxy or firewall"
         )
     return NodeFailure(Unreachable(message), is_timeout=isinstance(error, TimeoutError))
+
+
+def _tls_reason(error: BaseException | None) -> str | None:
+    """Return OpenSSL's reason for an error that an HTTP library may have wrapped, if any."""
+    while error is not None and not isinstance(error, ssl.SSLError):
+        error = error.__cause__
+    # A connection that merely ends says nothing about the TLS settings.
+    if isinstance(error, ssl.SSLEOFError):
+        return None
+    reason: str | None = getattr(error, "reason", None)  # Only OpenSSL's own errors have one.
+    return reason and reason.replace("_", " ").lower()
 
 
 def _foreign_response(node: NodeUrl, request: HttpRequest, response: Response) -> NodeFailure:
