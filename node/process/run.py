@@ -146,10 +146,16 @@ def _share_clock(path: Path) -> None:
     """
     try:
         use_clock_file(path)
-    except (OSError, ValueError) as error:
+    except (FileNotFoundError, ValueError) as error:
         raise ConfigError(
             f"dev.clock_file: cannot use {path}: {error}; restore the file, or start a new chain "
             "with `mbi localnet reset`"
+        ) from error
+    except OSError as error:
+        raise ConfigError(
+            f"dev.clock_file: cannot map {path} into memory: {error}; if this user may write that "
+            "file, its file system lacks shared mappings, so move the network's directory to "
+            "another file system, such as a local disk"
         ) from error
 
 
