@@ -28,6 +28,19 @@ import { Deadline } from "./waiting.js";
 const VALIDITY = integer(1, 600_000);
 /** The codes with which a node rejects a transaction that was signed on a wrong clock. */
 const CLOCK_CODES = ["expired", "valid_until_too_far"];
+/** The text that follows a rejection which a change of an account's keys can cause. */
+const KEY_HINTS = new Map([
+  [
+    "account_unknown",
+    "; if the signing key was added to an existing account, do not register it, but name that " +
+      "account as the sender",
+  ],
+  [
+    "insufficient_signatures",
+    "; a key that the account has removed or never had has no weight, so check the sender, and " +
+      "sign with its present keys",
+  ],
+]);
 /** The errors that say nothing about a call, besides those that are an HTTP response. */
 const NO_ANSWER_CODES = ["unreachable", "unexpected_response"];
 
@@ -120,6 +133,7 @@ export class Sender {
         const status = await this.#direct.status.read().catch(() => null);
         error.message += this.#developmentAdvice(status);
       }
+      if (KEY_HINTS.has(error.code)) error.message += KEY_HINTS.get(error.code);
       throw error;
     });
     if (id !== null && !isOutcomeOf(outcome, id)) {
@@ -255,6 +269,7 @@ export class Sender {
       if (record?.detail) reason = `${record.code}: ${record.detail}`;
     }
     let message = `the transaction did not take effect: ${reason}`;
+    if (status === "rejected") message += KEY_HINTS.get(code) ?? "";
     if (code === "expired") message += `; check this device's clock: ${new Date().toJSON()}`;
     if (CLOCK_CODES.includes(code)) message += this.#developmentAdvice(signed.status);
     if (idempotencyKey) message += "; this does not cancel other attempts with the same key";

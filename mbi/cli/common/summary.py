@@ -8,8 +8,9 @@ work offline, and a node cannot suppress them.
 
 from collections.abc import Iterator
 
+from ledger.instruments.accounts import SetKeys
 from ledger.instruments.assets import Burn, Mint, Transfer
-from ledger.instruments.freezes import LIFT_FREEZE, FreezeAccount
+from ledger.instruments.freezes import LIFT_FREEZE, FreezeAccount, RecoverAccount
 from ledger.instruments.orders import OrderHold
 from ledger.instruments.settlements import (
     AffirmSettlement,
@@ -150,7 +151,15 @@ def later_effects(view: NodeView, operation: Operation, actor: Address) -> dict[
                 f"{format_address(freeze.account)} gives"
             )
             return {"settlements": cancel_text}
+        case SetKeys(), _:
+            return _kept_address(actor)
+        case RecoverAccount() as recovery, _:
+            return _kept_address(recovery.account)
     return {}
+
+
+def _kept_address(account: Address) -> dict[str, str]:
+    return {"address": f"stays {format_address(account)}, so give it as --sender with a new key"}
 
 
 def _delivery_text(terms: ProposeSettlement) -> str:

@@ -12,6 +12,7 @@ from mbi.cli.common.effects import (
     failure_text,
     request_simulation,
 )
+from mbi.cli.common.key_hints import key_hints
 from mbi.cli.common.output import node_text
 from mbi.cli.common.staleness import require_current
 from mbi.cli.common.uncertainty import brief_node_errors
@@ -30,7 +31,8 @@ def simulate_signed(
     simulation = request_simulation(session, decoded)
     if simulation["code"] not in SUBMITTED_CODES.values():
         session.view.reject_wrong_secrets(decoded.transaction)
-    require_success(session, simulation, decoded)
+    with key_hints(session.view, decoded.transaction, is_from_file=True):
+        require_success(session, simulation, decoded)
     check_claims(session, decoded, secret_is_public=secret_is_public)
     if missing:
         verdict = f"the transaction would succeed {only_after_signing(missing)}"

@@ -21,6 +21,7 @@ from mbi.cli.common.base import (
 )
 from mbi.cli.common.confirm import YES_OPTION, Preview, confirm, terminal_turn
 from mbi.cli.common.effects import MISTYPED_KEY_WARNING
+from mbi.cli.common.key_hints import strangers_hint
 from mbi.cli.common.output import node_text
 from mbi.cli.common.uncertainty import reporting_outcome, unknown_outcome
 from mbi.cli.tx.connecting import first_contact, sending_client_options
@@ -160,11 +161,15 @@ def _earlier_receipt(session: Session, sender: str, key: str) -> Receipt | None:
 def _confirm(
     session: Session, sender: str, key: str, keys: Sequence[SigningKey], *, yes: bool
 ) -> None:
-    read_sender_keys(session.client(), sender).require_threshold(
-        [signer.public_key for signer in keys],
-        "the key is not given up; add a key with --from, or for keys on other machines, write a "
-        "draft with --out in place of --from",
+    sender_keys = read_sender_keys(session.client(), sender)
+    signers = [signer.public_key for signer in keys]
+    advice = (
+        "add a key with --from, or for keys on other machines, write a draft with --out in place "
+        "of --from"
     )
+    if strangers := [signer for signer in signers if not sender_keys.weight_of(signer)]:
+        advice = strangers_hint(strangers, "that account")
+    sender_keys.require_threshold(signers, f"the key is not given up; {advice}")
     preview = Preview(key_names=session.keys.names())
     preview.add("Give up for ever", {"sender": sender, "idempotency key": key})
     preview.warnings.append(_doubt(session, sender, key) or MISTYPED_KEY_WARNING)

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from ledger.errors import AccountUnknown, InsufficientSignatures
 from ledger.values import PublicKey
-from mbi.cli.tx.sending import SENDER_HINT
+from mbi.cli.common.key_hints import SENDER_HINT
 from mbi.errors import OperationFailed
 from mbi.sdk import queries
 from mbi.sdk.client import Client, run_steps

@@ -12,6 +12,7 @@ from typing import Final, NoReturn
 from ledger.transaction import DecodedTransaction
 from ledger.values import time_text
 from mbi.cli.common.base import Session
+from mbi.cli.common.key_hints import key_hints
 from mbi.cli.common.signals import stop_after_ctrl_c
 from mbi.cli.common.uncertainty import brief_node_errors, reporting_outcome, unknown_outcome
 from mbi.cli.common.units import relative_time_text
@@ -80,10 +81,11 @@ def submit_signed(
             advice = repeat_advice(decoded, lookup, has_signed_file=has_signed_file)
         raise unknown_outcome(subject, error, advice) from error
     session.transaction_id = transaction_id
-    if outcome["status"] == "rejected":
-        _raise_rejection(session, outcome)
-    with reporting_outcome(subject, advice):
-        print_outcome(session, outcome, decoded)
+    with key_hints(session.view, decoded.transaction, is_from_file=has_signed_file):
+        if outcome["status"] == "rejected":
+            _raise_rejection(session, outcome)
+        with reporting_outcome(subject, advice):
+            print_outcome(session, outcome, decoded)
 
 
 @brief_node_errors()

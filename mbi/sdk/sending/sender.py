@@ -3,8 +3,9 @@
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from typing import Final
 
-from ledger.errors import TooLarge, quote_input
+from ledger.errors import AccountUnknown, InsufficientSignatures, TooLarge, quote_input
 from ledger.failures import failure_detail
 from ledger.operation import Operation
 from ledger.transaction import NO_OPERATION, ReceiptStatus
@@ -36,6 +37,18 @@ from mbi.sdk.steps import Steps
 from mbi.sdk.transactions import Transaction
 from mbi.sdk.transport.pool import NodePool
 from mbi.sdk.urls import plain_text
+
+_KEY_HINTS: Final = {
+    AccountUnknown.code: (
+        "; if the signing key was added to an existing account, do not register it, but name that "
+        "account as the sender, as in `client.account(key, address=ADDRESS)`"
+    ),
+    InsufficientSignatures.code: (
+        "; a key that the account has removed or never had has no weight, so check the sender, and "
+        "sign with its present keys"
+    ),
+}
+"""The text that follows a rejection which a change of an account's keys can cause, by its code."""
 
 
 class Sender:
@@ -207,7 +220,8 @@ def _to_result(
         return _to_failure(transaction, outcome)
     if outcome.get("retry_after_s") is not None:
         raise NotReady(f"the node cannot take the transaction now: {reason_of(outcome)}")
-    return TransactionRejected(f"{code}: {outcome['detail']}", code, transaction.id)
+    message = f"{code}: {outcome['detail']}{_KEY_HINTS.get(code, '')}"
+    return TransactionRejected(message, code, transaction.id)
 
 
 def _to_replay(pool: NodePool, outcome: Json, *, may_read: bool) -> Steps[Receipt]:

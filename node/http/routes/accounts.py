@@ -138,8 +138,10 @@ def require_account(node: Node, address: Address) -> Account:
     record = node.state.account(address)
     if record is None:
         raise NotFound(
-            f"account {format_address(address)} is not registered; ask a member organisation to "
-            "register it, or use the faucet on a development network"
+            f"account {format_address(address)} is not registered; if its key was added to an "
+            "existing account, use that account's address, and do not register this one, because "
+            "a second account could make the same payments again; otherwise ask a member "
+            "organisation to register it, or use the faucet on a development network"
         )
     return record
 
