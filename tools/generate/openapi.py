@@ -113,7 +113,8 @@ PAGE_PARAMETERS: Final = {
 """The query parameters of every paginated route, with their descriptions."""
 MIN_HEIGHT_DESCRIPTION: Final = (
     "Process the request only once this node has executed the block at this height. After "
-    f"{HEIGHT_WAIT_S:g} seconds, the request fails with `height_not_reached`. Pass the highest "
+    f"{HEIGHT_WAIT_S:g} seconds, or at once if no peer can bring the block, the request fails with "
+    "`height_not_reached`. Pass the highest "
     f"`{HEIGHT_HEADER}` header that you have received, so that no node shows you an earlier state."
 )
 PARAMETER_DESCRIPTIONS: Final[dict[Any, str]] = {
@@ -456,7 +457,10 @@ class SchemaBuilder:
             },
             "latest_height": {
                 **self.schema_for(int),
-                "description": "The height of the latest block that this node has executed.",
+                "description": (
+                    "The height of the latest block that this node could list when it chose the "
+                    "items. A detail such as an order's outcome can be more recent."
+                ),
             },
         }
         schema = {"type": "object", "properties": properties, "required": list(properties)}

@@ -138,9 +138,9 @@ async def submit_transaction(
 
     Args:
         body: The signed transaction, either wrapped in JSON or as raw bytes.
-        wait: Set this to `finalized` to delay the response until the transaction is final. The
+        wait: Set this to `finalized` to delay the response while the transaction is pending. The
             outcome of a successful transaction then has its `events`, and that of a duplicate has
-            `original_height` and `original_events`.
+            `original_height` and `original_events`. One that the node removes is `unknown`.
         timeout: The longest time to wait, in seconds. The default is 10, and the maximum is 30.
             It requires `wait`.
     """

@@ -8,6 +8,7 @@ from unittest.mock import patch
 import msgpack
 import pytest
 
+from ledger.values import Digest
 from node.http.limits.budget import Scheduler
 from node.http.routes import submission
 from tests.support.wallet import SignedTransaction, operation
@@ -87,6 +88,31 @@ def test_timeout_applies_to_the_whole_batch(served: Served) -> None:
         items = post_batch(served, wires, "?wait=finalized&timeout=0")["items"]
     assert [item["status"] for item in items] == ["pending"] * 3
     assert wait.call_count == 1
+
+
+@pytest.mark.parametrize(("path", "http_status"), [("/v1/transactions", 202), (BATCH, 200)])
+def test_a_transaction_that_is_removed_during_the_wait_is_unknown(
+    served: Served, path: str, http_status: int
+) -> None:
+    signed = payment(served)
+    node = served.node
+    wait_transaction = node.progress.wait_transaction
+
+    def remove(transaction_id: Digest) -> None:
+        node.mempool.forget(transaction_id)
+        node.progress.wake_waiters([transaction_id])
+
+    async def wait_and_remove(transaction_id: Digest, timeout_s: float) -> None:
+        served.loop.call_soon(remove, transaction_id)
+        await wait_transaction(transaction_id, timeout_s)
+
+    body = {"tx": signed.wire.hex()}
+    with no_proposals(served), patch.object(node.progress, "wait_transaction", wait_and_remove):
+        response = served.post(path + WAIT, [body] if path == BATCH else body)
+    (outcome,) = response.document.get("items", [response.document])
+    assert response.status == http_status
+    assert (outcome["id"], outcome["status"], outcome["code"]) == (signed.id, "unknown", None)
+    assert served.submit(signed.wire)["status"] == "finalized"
 
 
 @pytest.mark.parametrize("query", ["?timeout=1", "?wait=finalized&timeout=31", "?wait=yes"])
