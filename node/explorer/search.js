@@ -7,6 +7,17 @@ import { live } from "./live.js";
 const ARROW_STEPS = { ArrowDown: 1, ArrowUp: -1 };
 const NO_SELECTION = -1;
 
+/** The longest query that the node accepts, in characters. */
+const QUERY_LENGTH_MAX = 256;
+/** The most ids, and the most heights, that are taken from one text. Each costs a request. */
+const REFERENCES_MAX = 10;
+const WHOLE_ID = /(?<![a-z0-9])(?:0x)?([0-9a-f]{64}|mbi1[a-z0-9]{38})(?![a-z0-9])/g;
+const HEIGHT = /(?<![a-z])(?:block|height)[\s:=#"/]*(\d{1,3}(?:,\d{3})+|\d{1,15})(?![\w…])/g;
+/** Mail programs insert such characters to break a long word. */
+const INVISIBLE = /\p{Cf}/gu;
+
+const TOO_LONG = "This text is too long to search, and has no whole id, address or block number.";
+const ONLY_THE_FIRST = `Only the first ${REFERENCES_MAX} ids and block numbers were searched.`;
 const MAY_BE_MORE = "There may be more. Type the whole id.";
 const MAY_BE_IMITATED = "A shortened id can be imitated. Compare the whole id before you choose.";
 /** A statement shows memos and idempotency keys, so an empty result could be read as "not paid". */
@@ -21,26 +32,88 @@ const MAY_BE_BEHIND = "No results on this node, which is not ready and may lack 
  */
 async function fetchResults(query) {
   if (!query) return null;
+  const ids = findAll(query, WHOLE_ID);
+  const heights = findAll(query, HEIGHT);
+  const fits = [...query].length <= QUERY_LENGTH_MAX;
   try {
-    const response = await request(`/v1/search?q=${encodeURIComponent(query)}`);
-    const { has_more: hasMore, is_shortened: isShortened } = response;
-    const found = [...unknownTransactions(response), ...response.items.map(withOrganisationId)];
-    const isByWords = found.some((item) => item.matched_words?.length > 0);
-    const pages = linkedPages(query);
-    if (pages.length > 0 && isByWords) return { items: pages };
-    const items = found.length > 0 ? found : pages;
-    if (response.address_problem) {
-      const notes = [asSentence(response.address_problem), live.status?.ready === false && NOT_READY];
-      // A name can imitate an address, so no result is opened unless the user chooses it.
-      return { items, needsChoice: found.length > 0, note: notes.filter(Boolean).join(" ") };
-    }
-    if (items.length === 0) return { items, note: `${explainNoResults(response)} ${NOT_SEARCHED}` };
-    const notes = [isByWords && BY_WORDS, isShortened && MAY_BE_IMITATED, hasMore && MAY_BE_MORE];
-    if (isByWords) notes.push(NOT_SEARCHED, live.status?.ready === false && NOT_READY);
-    return { items, needsChoice: isShortened || isByWords, note: notes.filter(Boolean).join(" ") };
+    // The node reads one id among other words, but a height only by itself.
+    if (fits && ids.length <= 1 && heights.length === 0) return await searchWhole(query);
+    if (ids.length + heights.length === 0) return { items: [], note: TOO_LONG };
+    return await searchReferences(ids, heights, fits ? query : null);
   } catch (error) {
     return { items: [], note: `The search failed. ${error.message}` };
   }
+}
+
+const askNode = (query) => request(`/v1/search?q=${encodeURIComponent(query)}`);
+
+/** Return the distinct texts that a pattern captures, in lower case. */
+function findAll(text, pattern) {
+  const matches = text.replace(INVISIBLE, "").toLowerCase().matchAll(pattern);
+  return [...new Set(matches.map((match) => match[1]))];
+}
+
+/**
+ * Look up each id and height of a pasted text, such as an error message. The whole `text` is
+ * searched too unless it is null, because it may be a link, or a title such as "LAND:BLOCK 5".
+ */
+async function searchReferences(ids, heights, text) {
+  const whole = text === null || ids.length > 1 ? { items: [] } : await searchWhole(text);
+  const isByWords = whole.items.some((item) => item.matched_words?.length > 0);
+  const isExact = whole.items.length > 0 && !whole.needsChoice;
+  if (isExact && ids.length + heights.length === 1) return whole;
+  const searches = await Promise.all([
+    ...ids.slice(0, REFERENCES_MAX).map(searchId),
+    ...heights.slice(0, REFERENCES_MAX).map(searchHeight),
+  ]);
+  const hasFound = searches.some((search) => search.items.length > 0);
+  if (whole.items.length > 0 && !(isByWords && hasFound)) searches.unshift(whole);
+  const items = searches.flatMap((search) => search.items).filter(isFirstOfItsObject);
+  const notes = searches.map((search) => search.note);
+  if (Math.max(ids.length, heights.length) > REFERENCES_MAX) notes.push(ONLY_THE_FIRST);
+  const note = [...new Set(notes)].filter(Boolean).join(" ");
+  const isSingle = ids.length + heights.length === 1 && items.length === 1;
+  return { items, needsChoice: !isSingle || searches.some((search) => search.needsChoice), note };
+}
+
+function isFirstOfItsObject({ kind, name }, index, items) {
+  return index === items.findIndex((item) => item.kind === kind && item.name === name);
+}
+
+async function searchId(id) {
+  const { items, needsChoice, note } = await searchWhole(id);
+  return { items, needsChoice, note: note && `${id}: ${note}` };
+}
+
+async function searchHeight(height) {
+  const response = await askNode(`block ${height}`);
+  const items = response.items.filter(({ kind }) => kind === "Block");
+  if (items.length > 0) return { items };
+  const notes = [
+    `This node has no block ${height}.`,
+    response.first_height > 0 && `Its history begins at block ${response.first_height}.`,
+    live.status?.ready === false && NOT_READY,
+  ];
+  return { items, note: notes.filter(Boolean).join(" ") };
+}
+
+async function searchWhole(query) {
+  const response = await askNode(query);
+  const { has_more: hasMore, is_shortened: isShortened } = response;
+  const found = [...unknownTransactions(response), ...response.items.map(withOrganisationId)];
+  const isByWords = found.some((item) => item.matched_words?.length > 0);
+  const pages = linkedPages(query);
+  if (pages.length > 0 && isByWords) return { items: pages };
+  const items = found.length > 0 ? found : pages;
+  if (response.address_problem) {
+    const notes = [asSentence(response.address_problem), live.status?.ready === false && NOT_READY];
+    // A name can imitate an address, so no result is opened unless the user chooses it.
+    return { items, needsChoice: found.length > 0, note: notes.filter(Boolean).join(" ") };
+  }
+  if (items.length === 0) return { items, note: `${explainNoResults(response)} ${NOT_SEARCHED}` };
+  const notes = [isByWords && BY_WORDS, isShortened && MAY_BE_IMITATED, hasMore && MAY_BE_MORE];
+  if (isByWords) notes.push(NOT_SEARCHED, live.status?.ready === false && NOT_READY);
+  return { items, needsChoice: isShortened || isByWords, note: notes.filter(Boolean).join(" ") };
 }
 
 /** A payment that the node has forgotten still has a page, which says what the payer can do. */

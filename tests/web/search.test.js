@@ -77,6 +77,28 @@ test("a text that finds nothing lists what its words match, and opens nothing by
   }
 });
 
+test("a pasted line lists all its ids, addresses and blocks, however long it is", async () => {
+  const padding = " and so on, ".repeat(30);
+  const options = page.getByRole("option");
+  await enter(`finalized in block ${height}`);
+  await page.waitForURL(`${nodeUrl}/block/${height}`);
+  await enter(`error: ${padding}transaction ${id} failed; ${padding}find out with: mbi tx wait ${id}`);
+  await page.waitForURL(`${nodeUrl}/tx/${id}`);
+
+  for (const gap of [" ", padding]) {
+    await enter(`${bob.address}${gap}got ${id} at "height": ${height}, not in block 999,999`);
+    await page.getByText("This node has no block 999,999.").waitFor();
+    assert.deepEqual(await options.locator(".asset").allInnerTexts(), [bob.address, id, `Block ${height}`]);
+    assert.equal(page.url(), `${nodeUrl}/blocks`, "the user has to choose");
+  }
+
+  await enter([..."0123456789a"].map((digit) => digit.repeat(64)).join(" "));
+  await page.getByText("Only the first 10").waitFor();
+  assert.equal(await options.count(), 10);
+  await enter(padding);
+  await page.getByText("too long to search").waitFor();
+});
+
 test("an address that finds nothing is called mistyped or unregistered", async () => {
   await enter(alice.address.slice(0, -1) + (alice.address.endsWith("q") ? "p" : "q"));
   await page.getByText("wrong checksum").waitFor();
