@@ -150,6 +150,17 @@ test("a node that is not ready gives no verdict", async () => {
   );
 });
 
+test("a check that failed while the browser was offline is repeated", async () => {
+  const page = await openPage(`${nodeUrl}/verify`);
+  await verdicts(page, "withdrawn");
+  await page.context().setOffline(true);
+  assert.deepEqual(await verdicts(page, "degree"), ["No verdict"]);
+  await page.context().setOffline(false);
+  await page.getByRole("heading", { name: "Valid: attested by" }).waitFor();
+  await page.close();
+  assert.deepEqual(pageErrors.splice(0).filter((error) => !error.includes("DISCONNECTED")), []);
+});
+
 const TITLE = "gov-2/LAND:DEED-1";
 const fileOf = (name, content) => ({ name, mimeType: "text/plain", buffer: Buffer.from(content) });
 

@@ -18,6 +18,10 @@ const client = new Client(NODE_URL);
 const SAMPLE_PATH = "explorer/sample-certificate.txt";
 /** A text editor can add its own extension when it saves a proof. */
 const PROOF_FILE_NAME = /\.proof(\.txt)?$/i;
+/** The errors of the page's own requests and of the client's that a later check may not meet. */
+const TEMPORARY_CODES = ["unreachable", "unexpected_response", "not_ready", "rate_limited"];
+/** The shortest time between two repeats of a failed check, so that its error can be read. */
+const REPEAT_INTERVAL_MS = 5000;
 
 /** Verify a proof file (`proof`), or else the proofs of the file's `attestations`. */
 async function checkFile(hash, file) {
@@ -44,9 +48,22 @@ function isOutdated(result) {
   return Boolean(result?.attestations) && nowMs() - result.timeMs > PROOF_AGE_MS_MAX;
 }
 
+/** Repeat a check that has failed for a temporary reason, once a poll finds the node ready. */
+function useRecovery(attempt, start) {
+  const { status, updatedMs } = useLive();
+  const repeatedMs = useRef(-Infinity);
+  useLayoutEffect(() => {
+    const isDue = performance.now() - repeatedMs.current >= REPEAT_INTERVAL_MS;
+    if (!TEMPORARY_CODES.includes(attempt?.error?.code) || !status?.ready || !isDue) return;
+    repeatedMs.current = performance.now();
+    start([attempt.file]);
+  }, [updatedMs]);
+}
+
 /** Like `useFileCheck`, but a verdict is withdrawn and renewed as soon as it may no longer be true. */
 function useCurrentCheck() {
   const { attempt, start } = useFileCheck(checkFile);
+  useRecovery(attempt, start);
   const { unconfirmedPolls } = useLive();
   // A verdict must not outlive its chain, so it is renewed if the chain may have changed unseen.
   // A normal effect would wait for the next frame, and overtake a file that is dropped before then.
