@@ -56,7 +56,7 @@ function describeAttestation(event, transaction, { items }) {
   const { revoked_ms: revokedMs, until_ms: untilMs, is_licensed: isLicensed } = attestation;
   const isOnlyOne = transaction.events.filter(({ type }) => type === event.type).length === 1;
   const subject = isOnlyOne ? "This attestation" : html`The attestation of <${Id} value=${event.document} label="document hash" />`;
-  // The heading says "valid until", so the end must stand out.
+  // The heading names the original expiry, so the end must stand out.
   const warn = (words) => html`<span class="bad">${subject} ${words}.</span>`;
   if (revokedMs !== null) return warn(`was revoked on ${formatDateTime(revokedMs)}`);
   if (hasPassed(untilMs)) return warn(describeTerm(untilMs));

@@ -120,9 +120,9 @@ export function Account({ address, parties, showsAddress = false, showsId = fals
 }
 
 /** An account with its organisation. Only the admin account speaks for it, so others say "sponsored". */
-export function SponsoredAccount({ address, parties }) {
+export function SponsoredAccount({ address, parties, showsAddress = false }) {
   const party = parties[address];
-  const link = html`<${Account} address=${address} parties=${parties} showsId />`;
+  const link = html`<${Account} address=${address} parties=${parties} showsAddress=${showsAddress} showsId />`;
   if (!party || party.name === party.organisation_name) return link;
   const sponsor = html`<${Name} text=${party.organisation_name} />, <span class="id">${party.organisation}</span>`;
   return html`${link} <span class="muted">(an account sponsored by ${sponsor})</span>`;
@@ -131,8 +131,8 @@ export function SponsoredAccount({ address, parties }) {
 /** The holder of a charge or caveat. An address alone would not say which bank that is. */
 export function EncumbranceHolder({ address, parties, showsAddress = false }) {
   const party = parties[address];
-  if (party?.organisation_name && !party.name) return html`<${SponsoredAccount} address=${address} parties=${parties} />`;
-  return html`<${Account} address=${address} parties=${parties} showsAddress=${showsAddress} />`;
+  const Holder = party?.organisation_name && !party.name ? SponsoredAccount : Account;
+  return html`<${Holder} address=${address} parties=${parties} showsAddress=${showsAddress} />`;
 }
 
 /**

@@ -16,11 +16,17 @@ function textsIn(value, name = "") {
 }
 
 const isDivisibleAsset = ([name, text]) => name === "asset" && isAssetId(text) && !isTitle(text);
+/** The holder of a charge or caveat is shown with its sponsor. */
+const isHolder = ([name, text]) => name === "holder" && ADDRESS_PATTERN.test(text);
+const toParty = ({ name, account, organisation_name }) => ({ name, organisation: account.organisation, organisation_name });
 
 /** Say which parts of the verdict on a proven transaction or record are not proven. */
 export function labelsNote(subject) {
-  if (!textsIn(subject).some(isDivisibleAsset)) return "Names are this node's word. The addresses and ids are proven.";
-  return "Names and decimal places are this node's word. The minor units, addresses and ids are proven.";
+  const texts = textsIn(subject);
+  const note = texts.some(isDivisibleAsset)
+    ? "Names and decimal places are this node's word. The minor units, addresses and ids are proven."
+    : "Names are this node's word. The addresses and ids are proven.";
+  return texts.some(isHolder) ? `${note} Sponsors are today's, and are not proven.` : note;
 }
 
 /**
@@ -42,7 +48,7 @@ export async function loadLabels(subject, options) {
   const isOrganisation = ([name]) => ORGANISATION_FIELDS.includes(name);
   try {
     return {
-      parties: await lookUp("accounts", isAccount, ({ name }) => ({ name })),
+      parties: await lookUp("accounts", isAccount, toParty),
       organisations: await lookUp("organisations", isOrganisation, ({ name }) => name),
       decimals: await lookUp("assets", isDivisibleAsset, ({ asset }) => asset.decimals),
     };

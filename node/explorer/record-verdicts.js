@@ -13,6 +13,7 @@ import {
   Organisations,
   ProvenAmount,
   Quote,
+  SponsoredAccount,
   Time,
 } from "./components.js";
 import { Fields } from "./fields.js";
@@ -111,8 +112,9 @@ function describeAsset({ ids: { asset: id }, record, timeMs }, labels) {
 
 function encumbranceRow({ holder, owner, document, is_charge: isCharge, until_ms: untilMs }, labels) {
   const belongsToRegistrar = !isCharge && untilMs === null;
+  const heldBy = html`<${SponsoredAccount} address=${holder} parties=${labels.parties} showsAddress />`;
   const details = html`
-    <p>Held by ${account(holder, labels)}${belongsToRegistrar && ", or by any later registrar"}</p>
+    <p>Held by ${heldBy}${belongsToRegistrar && ", or by any later registrar"}</p>
     ${owner && html`<p>On the shares of ${account(owner, labels)}</p>`}
     <p>In force until ${isNever(untilMs) ? "it is discharged" : formatExpiry(untilMs)}</p>
     <p>Document ${hashOf(document)}</p>`;

@@ -174,7 +174,7 @@ const EVENT_SENTENCES = {
   document_attested: (event) => [
     attester(event.organisation),
     "attested a document",
-    ...until(event.until_ms, "as valid until"),
+    ...until(event.until_ms, "that was to be valid until"), // It may have been revoked since.
   ],
   document_revoked: (event) => [
     attester(event.organisation),

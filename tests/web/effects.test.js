@@ -43,7 +43,7 @@ test("a freeze, an attestation and a licence name their end, and a revoked licen
   const licence = "--from gov-1-admin --holder com-1 --licence-class voucher";
   const acts = {
     [`freeze_account ${JOINTLY} --account carol ${DOCUMENT} --basis Act`]: "froze the account of carol until",
-    [`attest_document --from gov-2-admin --organisation gov-2 ${DOCUMENT}`]: "attested a document as valid until",
+    [`attest_document --from gov-2-admin --organisation gov-2 ${DOCUMENT}`]: "attested a document that was to be valid until",
     [`grant_licence ${licence} --scope Coupons`]: "granted a licence .* until",
   };
   for (const [act, sentence] of Object.entries(acts))

@@ -129,7 +129,8 @@ test("a title's proof names each charge and caveat with its holder", async () =>
   assertIncludes(
     await verdictOn(await proofOfKey(`03${hexOf("gov-2/LAND:LOT-1")}`)),
     "1 charge and 1 caveat",
-    `Charge Held by bob (${bob.address})`,
+    `Charge Held by bob (${bob.address}) (an account sponsored by `,
+    "Sponsors are today's",
     `Caveat Held by carol (${carol.address})`,
   );
   await assertAccessible(page);
