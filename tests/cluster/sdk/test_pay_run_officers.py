@@ -11,6 +11,7 @@ import mbi
 from mbi import ops
 from mbi.testing import Devnet
 from tests.cluster.sdk.conftest import MYR, register
+from tests.cluster.sdk.lag import stopping_now
 from tests.cluster.sdk.pay_runs import Office, firewall, new_office, outcomes, suggested_give_up
 from tests.cluster.sdk.proxy import BATCH, Incoming, Proxy, Reply, refusing
 from tests.cluster.sdk.test_examples import program
@@ -222,6 +223,19 @@ def test_anchor_is_checked_again_after_the_wait(office: Office, proxy: Proxy) ->
     proxy.once(f"/v1/anchors/{office.treasury}", anchor_afterwards)
     assert "has another list" in command(office.second, 1).err
     assert not proxy.bodies(BATCH)
+
+
+def test_new_approval_of_a_superseded_list_pays_nothing_at_a_node_that_is_behind(
+    office: Office, proxy: Proxy
+) -> None:
+    treasury = office.run.net.client.account(*office.keys.values(), address=office.treasury)
+    list_hash = mbi_json(office.line("ana", "--from ben/ben.pem --dry-run"))["list_hash"]
+    treasury.send(ops.AnchorRecord(reference=f"run/{office.run.name}", document=list_hash))
+    proxy.rule = stopping_now(office.run.net.client)
+    treasury.send(ops.AnchorRecord(reference=f"run/{office.run.name}/2", document=bytes(32)))
+    office.approve()
+    assert "which is superseded" in command(office.second, 1).err
+    assert office.run.balances() == [0, 0, 0]
 
 
 def test_approval_signs_the_memos_of_the_list(office: Office) -> None:

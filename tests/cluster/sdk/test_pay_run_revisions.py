@@ -10,6 +10,7 @@ import mbi
 from mbi import ops
 from mbi.testing import Devnet
 from tests.cluster.sdk.conftest import MYR, register
+from tests.cluster.sdk.lag import stopping_now
 from tests.cluster.sdk.pay_runs import Run, new_run, outcomes
 from tests.cluster.sdk.proxy import BATCH, Incoming, Proxy, Reply, problem
 from tests.unit.mbi.commands import mbi as command
@@ -175,6 +176,17 @@ def test_forgotten_question_does_not_pay_a_superseded_list(
 ) -> None:
     monkeypatch.setattr("mbi.cli.tx.pay_run.job.confirm", lambda *_, **__: anchor(run, 2))
     assert "superseded" in command(run.line.replace("wages.csv", "first.csv"), 1).err
+    assert run.net.client.balance(old, MYR) == 0
+
+
+def test_node_that_is_behind_does_not_pay_a_superseded_list(
+    run: Run, old: str, proxy: Proxy
+) -> None:
+    behind = stopping_now(run.net.client)
+    command(f"{run.line} --yes --revision 2")
+    proxy.rule = behind
+    line = f"{run.line} --yes".replace("wages.csv", "first.csv")
+    assert "which is superseded" in command(line, 1).err
     assert run.net.client.balance(old, MYR) == 0
 
 

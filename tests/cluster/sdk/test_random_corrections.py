@@ -1,4 +1,4 @@
-"""Honest officers correct a run at random, and nobody is paid twice or after his removal.
+"""Honest officers correct a run at random, and in the end everybody on its list is paid once.
 
 The commands run in this process, against a real node. One command interrupts another at a fixed
 point, such as its question, so that a seed replays exactly. ``CORRECTION_SEEDS=100`` tries more.
@@ -7,7 +7,6 @@ point, such as its question, so that a seed replays exactly. ``CORRECTION_SEEDS=
 import os
 import random
 import re
-from collections import Counter
 from collections.abc import Callable
 from hashlib import sha256
 from pathlib import Path
@@ -19,6 +18,7 @@ import mbi
 from mbi.cli.tx.pay_run import job
 from mbi.testing import Devnet
 from tests.cluster.sdk.conftest import MYR, registration
+from tests.cluster.sdk.lag import stopping_now
 from tests.cluster.sdk.pay_runs import Office, new_office
 from tests.cluster.sdk.proxy import BATCH, Incoming, Proxy, Reply
 from tests.unit.mbi.commands import mbi as command
@@ -54,7 +54,9 @@ class Payroll:
         """The actions that interrupt the next command, by the point at which they do so."""
         self.held: list[Incoming] = []
         self.is_crashing = False
+        self.given_up: set[str] = set()
         self.commands = 0
+        self.proxy = proxy
         proxy.always(BATCH, self.on_batch)
 
     def new_address(self, person: int) -> str:
@@ -123,6 +125,9 @@ class Payroll:
             del people[person]
         else:
             people[person] = self.new_address(person)
+        self.revise(people)
+
+    def revise(self, people: People) -> None:
         if number := re.search(r"--revision (\d+)", self.pay(people)):
             self.settle_held_payments(people)
             self.pay(people, number[0])
@@ -133,9 +138,9 @@ class Payroll:
         self.pay(self.revisions()[-1].people)
         self.is_crashing = False
 
-    def register(self) -> None:
+    def register(self, share: float = 0.4) -> None:
         """Let some failed lines become payable, also those that were replaced or removed."""
-        keys = [key for key in self.unregistered if self.random.random() < 0.4]
+        keys = [key for key in self.unregistered if self.random.random() < share]
         self.unregistered = [key for key in self.unregistered if key not in keys]
         if keys:
             self.net.account("issuer").send(*map(registration, keys))
@@ -155,6 +160,21 @@ class Payroll:
         self.hooks[self.random.choice(["question", "anchor"])] = [self.correct]
         self.correct()
 
+    def repeat_at_a_node_that_is_behind(self) -> None:
+        """Replace an address that cannot be paid yet, and repeat the list from before that."""
+        people = self.revisions()[-1].people
+        failing = [key for key in self.unregistered if key.address in people.values()]
+        behind = stopping_now(self.net.client)
+        if failing:
+            key = self.random.choice(failing)
+            self.unregistered.remove(key)
+            person = self.owners[key.address]
+            self.revise(people | {person: self.new_address(person)})
+            self.net.account("issuer").send(registration(key))
+        current, self.proxy.rule = self.proxy.rule, behind
+        self.pay(people)
+        self.proxy.rule = current
+
     def settle_held_payments(self, people: People) -> None:
         """Let a crashed command's payments arrive before the next anchor, or give them up."""
         if not self.held:
@@ -168,6 +188,7 @@ class Payroll:
                     self.treasury.give_up(f"{self.office.run.name}/{address}")
                 except mbi.IdempotencyConflict:
                     continue  # It was paid, which the revision must find out by itself.
+                self.given_up.add(address)
 
     def deliver_held_payments(self) -> None:
         while self.held:
@@ -175,11 +196,24 @@ class Payroll:
             request.target = f"{BATCH}?wait=finalized&timeout=30"
             request.forward()
 
-    def check(self) -> None:
+    def debits(self) -> list[Any]:
         path = f"/v1/accounts/{self.office.treasury}/statement"
-        debits = [line for line in self.net.client.items(path) if line["amount"].startswith("-")]
-        paid = Counter(self.owners[line["counterparty"]] for line in debits)
-        assert set(paid.values()) <= {1}, "somebody was paid twice"
+        return [line for line in self.net.client.items(path) if line["amount"].startswith("-")]
+
+    def finish(self) -> People:
+        """Remove every obstacle as the command advises, pay the list, and return it."""
+        people = dict(self.revisions()[-1].people)
+        for person, address in people.items():
+            if address in self.given_up:
+                people[person] = self.new_address(person)
+        people |= {self.owners[it["counterparty"]]: it["counterparty"] for it in self.debits()}
+        self.register(share=1)
+        self.revise(people)
+        return people
+
+    def check(self, people: People) -> None:
+        debits = self.debits()
+        assert sorted(line["counterparty"] for line in debits) == sorted(people.values())
         revisions = self.revisions()
         for line in debits:
             *_, in_force = (each for each in revisions if each.height < line["height"])
@@ -188,7 +222,7 @@ class Payroll:
 
 @pytest.mark.parametrize("has_two_machines", [False, True], ids=["one officer", "two officers"])
 @pytest.mark.parametrize("seed", SEEDS)
-def test_nobody_is_paid_twice_or_after_his_removal(
+def test_everybody_is_paid_once_and_nobody_after_his_removal(
     net: Devnet, proxy: Proxy, monkeypatch: pytest.MonkeyPatch, seed: int, has_two_machines: bool
 ) -> None:
     payroll = Payroll(new_office(net), proxy, seed, has_two_machines=has_two_machines)
@@ -215,10 +249,13 @@ def test_nobody_is_paid_twice_or_after_his_removal(
         payroll.correct_while_another_pays,
         payroll.correct_simultaneously,
     ]
-    for step in payroll.random.choices(steps, k=STEPS):
+    chosen = payroll.random.choices(steps, k=STEPS - 1)
+    # This step comes early, while the list still has lines that fail.
+    chosen.insert(payroll.random.randrange(2), payroll.repeat_at_a_node_that_is_behind)
+    for step in chosen:
         step()
         payroll.hooks.clear()
     payroll.register()
     payroll.deliver_held_payments()
     payroll.repeat()
-    payroll.check()
+    payroll.check(payroll.finish())

@@ -177,7 +177,7 @@ class Job:
 
     def _pay(self, sender: Sender) -> None:
         session, run = self._session, self._run
-        if run.has_work and not run.is_anchored:
+        if run.has_work:
             self._anchor(sender)
         self.has_results = True
         session.interruption_advice = f"some lines may have been paid; {report.SAFE_TO_REPEAT}"
@@ -198,7 +198,11 @@ class Job:
             raise failure from cause
 
     def _anchor(self, sender: Sender) -> None:
-        """Return only once this list is the latest revision, and may be paid."""
+        """Return only once this list is the latest revision, and may be paid.
+
+        The anchor is sent even if it exists, and then fails. The node may be behind, and only the
+        block of a new transaction is known to be recent. The client reads no older state after it.
+        """
         anchor_list(self._run, sender)
         # Another command may have taken the number, or have paid a line of the previous list.
         self._check_revision()

@@ -30,6 +30,7 @@ from mbi.errors import (
     OutcomeUnknown,
     RefusedByProxy,
     TransactionError,
+    TransactionFailed,
     Unreachable,
 )
 from mbi.results import Receipt
@@ -139,11 +140,12 @@ Sender = KeySender | ApprovalSender
 
 
 def anchor_list(run: PayRun, sender: Sender) -> None:
-    """Return once the revision has a final anchor, which may be that of another command."""
+    """Send the anchor, and return once a final block has it, or shows that its number is taken."""
     try:
         sender.send_anchor()
     except TransactionError as error:
-        if error.reason == AnchorExists.code:
+        # A rejection is in no block, so it would not show that the node is up to date.
+        if isinstance(error, TransactionFailed) and error.reason == AnchorExists.code:
             return
         raise OperationFailed(
             f"{_NOT_ANCHORED} ({node_text(error)}); remove the cause, and then "
