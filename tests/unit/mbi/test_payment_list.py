@@ -165,6 +165,8 @@ def test_all_bad_lines_are_reported_with_the_numbers_that_a_spreadsheet_shows() 
     [
         ("", "no line has the headings"),
         (f"{A},100\n", "no line has the headings"),
+        (f"Amount\nName;Address;Net pay\nA;{A};1", 'line 2 lacks the heading "amount"'),
+        (f"Account,Amount\n{A},1", 'line 1 lacks the heading "to"'),
         (CLEAN.encode("utf-16"), '"CSV UTF-8"'),
         (CLEAN.encode("cp1252"), "line 2: 'Caf\ufffd wages' has a character in another encoding"),
         ("to,amount\n\n", "no payments"),

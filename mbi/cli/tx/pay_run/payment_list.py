@@ -177,6 +177,7 @@ def _rows(text: str, delimiter: str) -> Iterator[_Row]:
 def _find_header(text: str) -> _Header:
     """Return the first row that has the required columns, whichever delimiter it uses."""
     header = None
+    incomplete = None  # The widest row with only one of them. A title has fewer cells.
     for delimiter in DELIMITERS:
         with suppress(UsageError):  # With the wrong delimiter, quotation marks make no sense.
             for row in islice(_rows(text, delimiter), header and header.line - 1):
@@ -184,12 +185,24 @@ def _find_header(text: str) -> _Header:
                 if "to" in meanings and "amount" in meanings:
                     header = _Header(row.line, delimiter, row.cells, meanings)
                     break
+                is_wider = incomplete is None or len(meanings) > len(incomplete.meanings)
+                if is_wider and ("to" in meanings or "amount" in meanings):
+                    incomplete = _Header(row.line, delimiter, row.cells, meanings)
     if header is None:
-        raise UsageError(
+        raise UsageError(_missing_heading_text(incomplete))
+    return header
+
+
+def _missing_heading_text(incomplete: _Header | None) -> str:
+    if incomplete is None:
+        return (
             'no line has the headings "to" (or "address") and "amount", separated by commas, '
             f"semicolons or tabs; {_SAVE_AS_UTF8}, with those headings"
         )
-    return header
+    missing = '"to" (or "address"); give it to the column of the payees\' addresses'
+    if "to" in incomplete.meanings:
+        missing = '"amount"; give it to the column of the amounts that are to be paid'
+    return f"line {incomplete.line} lacks the heading {missing}"
 
 
 def _without_columns(header: _Header, ignored_headings: Sequence[str]) -> _Header:
