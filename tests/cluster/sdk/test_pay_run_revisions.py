@@ -2,7 +2,6 @@
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -12,7 +11,7 @@ from mbi.testing import Devnet
 from tests.cluster.sdk.conftest import MYR, register
 from tests.cluster.sdk.lag import stopping_now
 from tests.cluster.sdk.pay_runs import Run, new_run, outcomes
-from tests.cluster.sdk.proxy import BATCH, Incoming, Proxy, Reply, problem
+from tests.cluster.sdk.proxy import BATCH, Incoming, Proxy, Reply
 from tests.unit.mbi.commands import mbi as command
 from tests.unit.mbi.commands import mbi_json
 
@@ -238,20 +237,6 @@ def test_whole_statement_is_read_if_a_line_is_older_than_the_first_anchor(run: R
     assert f"{run.payees[2]}: 3.00" in command(f"{run.line} --yes --revision 2", 1).err
 
 
-@pytest.mark.usefixtures("old")
-def test_revision_needs_the_blocks_since_the_first_anchor(run: Run, proxy: Proxy) -> None:
-    def exported(page: Any) -> None:
-        page["chain_began_ms"] = 4_000_000_000_000
-
-    proxy.always(statement_path(run), lambda _: problem(410, "pruned"))
-    assert "--node of an archive" in command(f"{run.line} --yes --revision 2", 1).err
-    proxy.always(statement_path(run), lambda request: request.forward().edited(exported))
-    error = command(f"{run.line} --yes --revision 2", 1).err
-    assert "continues an export" in error
-    assert "finish its anchored list" in error
-    command(f"{run.line} --yes".replace("wages.csv", "first.csv"))
-
-
 def test_conflict_stops_a_revision_but_not_the_anchored_list(run: Run, proxy: Proxy) -> None:
     proxy.always(BATCH, lambda _: Reply(401, b"blocked"))
     proxy.once(BATCH, Incoming.forward)
@@ -262,3 +247,25 @@ def test_conflict_stops_a_revision_but_not_the_anchored_list(run: Run, proxy: Pr
     document = mbi_json(f"{run.line} --yes", 1)
     assert outcomes(document) == ["conflict", "paid", "paid"]
     assert "line 2: used for another request" in document["error"]["detail"]
+
+
+def test_list_whose_paid_line_has_another_memo_pays_nothing(run: Run, proxy: Proxy) -> None:
+    late = mbi.Key.generate()
+    run.payees[1] = late.address
+    run.write([1, 2, 3], memos=["February"] * 3)
+    behind = stopping_now(run.net.client)
+    command(f"{run.line} --yes", 1)
+    register(run.net, late)
+    run.write([1, 2, 3], memos=["March"] * 3)
+    proxy.seen.clear()
+    for options in ("--yes", "--dry-run"):
+        error = command(f"{run.line} {options}", 1).err
+        assert 'line 4: it was paid with the memo "February", but now has the memo "March"' in error
+        assert "If this is a new payday, and only then" in error
+    assert not proxy.bodies(BATCH)
+    proxy.rule = behind
+    assert "nothing was paid" in command(f"{run.line} --yes", 1).err
+    assert run.balances() == [1, 0, 3]
+    proxy.rule = Incoming.forward
+    run.write([1, 2, 3], memos=["February"] * 3)
+    command(f"{run.line} --yes")

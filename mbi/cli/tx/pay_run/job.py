@@ -15,6 +15,7 @@ from mbi.cli.tx.pay_run.anchor import read_anchors
 from mbi.cli.tx.pay_run.approval import Approval
 from mbi.cli.tx.pay_run.checks import require_payable, shortfall, survey
 from mbi.cli.tx.pay_run.daily_limit import excess_over_daily_limit
+from mbi.cli.tx.pay_run.memos import reject_changed_memos
 from mbi.cli.tx.pay_run.options import Options
 from mbi.cli.tx.pay_run.paying import ApprovalSender, KeySender, Sender, anchor_list, pay_lines
 from mbi.cli.tx.pay_run.payment_list import PaymentList
@@ -115,6 +116,9 @@ class Job:
         """Raise the first reason to send nothing, after a survey."""
         session, run = self._session, self._run
         require_latest_list(session, run, self._options)
+        if run.has_work and run.is_anchored:  # Any other list is refused for every conflict.
+            with _before_paying():
+                reject_changed_memos(self._client, run)
         require_payable(session, run, self._payer, self._signers(), self._options)
         if run.has_work and self._approval is not None:
             officers.require_time_left(session, self._approval)
@@ -203,14 +207,19 @@ class Job:
         The anchor is sent even if it exists, and then fails. The node may be behind, and only the
         block of a new transaction is known to be recent. The client reads no older state after it.
         """
-        anchor_list(self._run, sender)
+        run = self._run
+        anchor_list(run, sender)
+        with _before_paying():
+            run.look_up(self._client, run.with_outcome("not_sent"), lambda _: None)
         # Another command may have taken the number, or have paid a line of the previous list.
         self._check_revision()
-        if not self._run.is_anchored:
+        if not run.is_anchored:
             raise IntegrityViolation(
                 "nothing was paid, because the node says both that the list has an anchor, and "
                 "that it has none; check any proxy, or use another node"
             )
+        with _before_paying():
+            reject_changed_memos(self._client, run)
 
     def _look_up_times(self) -> None:
         try:

@@ -16,6 +16,12 @@ SAFE_TO_REPEAT: Final = "it is safe to repeat this command, which pays only the 
 NEW_APPROVAL: Final = (
     "the officers must sign a new approval under the same --run, which pays only the unpaid lines"
 )
+NEW_PAYDAY: Final = (
+    "If this is a new payday, and only then, give it a new name with --run, which pays every line."
+)
+_PAY_THE_REST: Final = (
+    "pay only the people whom the run has not paid at any address, under a new --run"
+)
 LATE_PAYMENTS: Final = "its payments can still arrive until they expire"
 
 
@@ -128,12 +134,21 @@ def conflict_advice(run: PayRun, last_resort: str) -> str:
 
 def without_revision(run: PayRun) -> str:
     """Return the advice for a run that cannot be revised."""
-    rest = "pay only the people whom the run has not paid at any address, under a new --run"
-    if run.latest_anchor is None or run.is_anchored:
-        return f"the run cannot be revised, so {rest}"
+    # A later list is checked against the statement whenever it is paid, so it may be refused too.
+    has_only_first_list = run.latest_anchor is not None and run.latest_anchor.revision == 1
+    if not has_only_first_list:
+        return f"the run cannot be revised, so {abandoning(run)}"
     return (
         "the run cannot be revised, so give up the keys of any lines that must not be paid, finish "
-        f"its anchored list without --revision, and then {rest}"
+        f"its anchored list without --revision, and then {_PAY_THE_REST}"
+    )
+
+
+def abandoning(run: PayRun) -> str:
+    """Return the advice for a run that cannot be finished."""
+    return (
+        "make sure that all commands of the run have ended, give up the key of each unpaid line "
+        f"with `mbi tx give-up {run.name}/ADDRESS`, and then {_PAY_THE_REST}"
     )
 
 

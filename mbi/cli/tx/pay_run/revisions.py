@@ -14,15 +14,18 @@ from ledger.instruments.anchors import AnchorExists
 from ledger.values import time_text
 from mbi.cli.common.base import Session
 from mbi.cli.tx.pay_run.options import Options
-from mbi.cli.tx.pay_run.report import LATE_PAYMENTS, give_up_command, lines_text, print_lines
+from mbi.cli.tx.pay_run.report import (
+    LATE_PAYMENTS,
+    NEW_PAYDAY,
+    give_up_command,
+    lines_text,
+    print_lines,
+)
 from mbi.cli.tx.pay_run.run import PAID, Anchor, PayRun
 from mbi.errors import OperationFailed
 
 ANCHOR_MISSING: Final = "anchor_missing"
 """The reason in the error for a run without an anchor that has paid lines, or is to be revised."""
-_NEW_PAYDAY: Final = (
-    "If this is a new payday, and only then, give it a new name with --run, which pays every line."
-)
 
 
 def require_latest_list(session: Session, run: PayRun, options: Options) -> None:
@@ -39,7 +42,7 @@ def require_latest_list(session: Session, run: PayRun, options: Options) -> None
         first = time_text(min(line.time_ms or 0 for line in paid))
         text = (
             f"the run {run.name} began no later than {first} without an anchor, so its list is "
-            f"unknown.\n{_NEW_PAYDAY}\nTo continue the run, take its current list, "
+            f"unknown.\n{NEW_PAYDAY}\nTo continue the run, take its current list, "
             + _revising(session, run, options)
         )
     elif options.revision is not None:
@@ -65,7 +68,7 @@ def _other_list_text(session: Session, run: PayRun, options: Options, latest: An
     same = run.revisions_with_this_list
     if latest.revision in same:
         return (
-            f"the run {run.name} already has this list as {dated}.\n{_NEW_PAYDAY}\n"
+            f"the run {run.name} already has this list as {dated}.\n{NEW_PAYDAY}\n"
             "To finish the run, repeat this command without --revision."
         )
     cause = f"the run {run.name} has another list or asset"
@@ -74,7 +77,7 @@ def _other_list_text(session: Session, run: PayRun, options: Options, latest: An
     if options.revision is not None:
         cause += f", and its next revision is {run.next_revision}, not {options.revision}"
     return (
-        f"{cause}.\n{_NEW_PAYDAY}\n"
+        f"{cause}.\n{NEW_PAYDAY}\n"
         f"The run has paid {len(run.with_outcome(*PAID)):,} of these {lines_text(len(run.lines))} "
         f"as they stand. Its latest list is {dated}. To finish the run, use that file, without "
         "--revision.\n"

@@ -10,7 +10,8 @@ from typing import Final
 from ledger.errors import InvalidAddress
 from ledger.values import parse_address, time_text
 from mbi.cli.common.base import Session
-from mbi.cli.common.output import node_text, quote
+from mbi.cli.common.output import node_text
+from mbi.cli.tx.pay_run.memos import memo_text
 from mbi.cli.tx.pay_run.payment_list import listing
 from mbi.cli.tx.pay_run.report import without_revision
 from mbi.cli.tx.pay_run.revisions import not_begun
@@ -76,7 +77,7 @@ class StatementCheck:
 
     def _describe(self, address: str, line: Json) -> str:
         amount = self._session.view.amount_text(-int(line["amount"]), line["asset"])
-        memo = f"the memo {quote(line['memo'])}" if line["memo"] else "no memo"
+        memo = memo_text(line["memo"])
         return node_text(
             f"{address}: {amount} with {memo}, by transaction {line['transaction_id']}"
         )
