@@ -110,6 +110,26 @@ def test_sum_is_compared_with_the_daily_limit_and_the_balance(run: Run) -> None:
     assert "insufficient_balance: " in document["error"]["detail"]
 
 
+def test_dry_run_and_real_run_agree_on_a_charged_title(run: Run) -> None:
+    alice, carol = run.net.account("alice"), run.net.account("carol")
+    reference = run.name.upper()
+    run.asset = f"gov-2/LAND:{reference}"
+    owners = [ops.Share(owner=alice.address, shares=6)]
+    run.net.account("gov-2-admin").send(
+        ops.RegisterTitle(
+            register="gov-2/LAND", reference=reference, document=b"t" * 32, owners=owners
+        )
+    )
+    alice.send(
+        ops.ChargeTitle(
+            title=run.asset, owners=[alice.address], holder=carol.address, document=b"c" * 32
+        )
+    )
+    assert reasons(dry_run(run, 1)) == ["consent_missing"] * 3
+    for options in ("--dry-run", "--yes"):
+        command(f"{run.line} --from carol {options}")
+
+
 # --- The sheet ------------------------------------------------------------------------------------
 
 
@@ -152,6 +172,23 @@ def test_forgotten_question_neither_hides_payments_nor_replaces_their_sheet(
         patch.setattr("mbi.cli.tx.pay_run.job.confirm", pay_another_list)
         assert "has paid 2 of these 3 lines" in command(line, 1).err
     assert [row["mbi_outcome"] for row in read_sheet()] == ["paid", "paid"]
+
+
+def test_earlier_sheet_is_kept_under_the_first_unused_number(run: Run) -> None:
+    sheet = Path("sheet.csv")
+    command(f"{run.line} --yes --csv sheet.csv")
+    with_note = sheet.read_bytes() + b"voucher 4711\n"
+    sheet.write_bytes(with_note)
+    sheet.chmod(0o600)
+    Path("sheet-1.csv").write_text("mine")
+    run.name = run.name[1:]
+    assert "left as it was" in command(f"{run.line} --csv sheet.csv", 2).err
+    shown = command(f"{run.line} --dry-run --csv sheet.csv").err
+    assert "moved the earlier sheet to sheet-2.csv" in shown
+    assert Path("sheet-1.csv").read_text() == "mine"
+    assert Path("sheet-2.csv").read_bytes() == with_note
+    assert Path("sheet-2.csv").stat().st_mode == sheet.stat().st_mode == 0o100600
+    assert [row["mbi_outcome"] for row in read_sheet()] == ["not_sent"] * 3
 
 
 def test_sheet_overwrites_nothing_else(run: Run, proxy: Proxy) -> None:

@@ -231,6 +231,17 @@ def test_concurrent_run_causes_no_false_alarm(run: Run, proxy: Proxy) -> None:
     assert outcomes(mbi_json(line)) == ["paid_earlier", "paid_earlier", "paid"]
 
 
+def test_stale_node_is_refused_without_a_way_around(run: Run, proxy: Proxy) -> None:
+    def cut_off(request: Incoming) -> Reply:
+        return request.forward().edited(lambda status: status.update(ready=False, reason="no peer"))
+
+    proxy.always("/v1/status", cut_off)
+    proxy.always("/readyz", lambda _: problem(503, "not_ready"))
+    error = command(f"{run.line} --yes", 3).err
+    assert "may be out of date" in error
+    assert "--allow-stale" not in error + command("tx send-many --help").out
+
+
 def test_older_node_is_asked_to_upgrade(run: Run, proxy: Proxy) -> None:
     proxy.always(LOOKUP, lambda _: problem(404, "unknown_path"))
     assert "has been upgraded" in mbi_error(f"{run.line} --yes", 3)

@@ -18,7 +18,7 @@ from mbi.cli.common.base import (
     timeout_option,
 )
 from mbi.cli.common.confirm import YES_OPTION
-from mbi.cli.common.staleness import ALLOW_STALE_OPTION, require_current
+from mbi.cli.common.staleness import stale_reason
 from mbi.cli.common.uncertainty import reporting_outcome
 from mbi.cli.tx.connecting import first_contact, sending_client_options
 from mbi.cli.tx.outcomes import WAIT_TIMEOUT_S
@@ -32,7 +32,7 @@ from mbi.cli.tx.pay_run.trial import BAD_LINES_MAX
 from mbi.cli.tx.pay_run.written_amounts import AmountColumn
 from mbi.cli.tx.sending_options import AT_OPTION, COSIGNER_OPTION, SENDER_OPTION, signers_option
 from mbi.cli.tx.signing import resolve_sender
-from mbi.errors import UsageError
+from mbi.errors import NotReady, UsageError
 from mbi.sdk.client import Client
 from storage.files import path_exists, read_bounded
 
@@ -58,7 +58,6 @@ def _parse_run_name(text: str) -> str:
             "How long to wait for a response (by default MBI_TIMEOUT, or 10), for progress "
             f"while paying ({WAIT_TIMEOUT_S:g}), and for the window of an approval (no limit)."
         ),
-        ALLOW_STALE_OPTION,
         YES_OPTION,
         *OFFLINE_OPTIONS,
         *KEY_OPTIONS,
@@ -96,7 +95,8 @@ def _parse_run_name(text: str) -> str:
     type=PATH,
     metavar="FILE",
     help="Write the list with each line's outcome, transaction, time and reason to this file, even "
-    "if the run fails. Only an earlier sheet is overwritten.",
+    "if the run fails. An earlier sheet is moved to a numbered name, and any other file is "
+    "refused.",
 )
 @click.option(
     "--out", type=PATH, help="Send nothing, and write the signatures to this new approval file."
@@ -184,7 +184,8 @@ def _write_sheet(
     if path_exists(options.sheet) and not may_replace:
         session.output.note(f"{options.sheet} is left as it was, because nothing was paid")
         return
-    save_sheet(options.sheet, source, run)
+    if earlier := save_sheet(options.sheet, source, run):
+        session.output.note(f"moved the earlier sheet to {earlier}")
     session.output.note(f"wrote {options.sheet}")
 
 
@@ -196,7 +197,11 @@ def _read_list(
     except TooLarge as error:
         raise UsageError(f"nothing was sent, because of {file.name}: {error}; split it") from error
     with first_contact(session):
-        require_current(session)
+        if reason := stale_reason(session.client(), session.view.require_node()):
+            raise NotReady(
+                f"nothing was sent, because {reason}; repeat this command when that node has "
+                "caught up, or with the --node of another"
+            )
     decimals = session.view.require_decimals(asset)
     amounts = AmountColumn(decimals, is_stated=asset in session.asset_decimals)
     try:

@@ -4,7 +4,9 @@ import csv
 import io
 import os
 import re
+import stat
 from collections.abc import Iterable
+from itertools import count
 from pathlib import Path
 from typing import Final
 
@@ -12,7 +14,7 @@ from ledger.values import time_text
 from mbi.cli.tx.pay_run.payment_list import SHEET_HEADINGS, PaymentList
 from mbi.cli.tx.pay_run.run import PayRun
 from mbi.errors import UsageError
-from node.home.files import create_file, replace_file
+from node.home.files import create_file, lock_for_update, replace_file
 from node.http.statement_csv import escape_formulas
 from storage.files import is_directory, is_file, is_link, path_exists
 
@@ -26,15 +28,21 @@ def require_writable(path: Path) -> None:
     """Raise :class:`UsageError` unless a path is that of a new file or of an earlier sheet."""
     if not is_directory(path.parent) or not os.access(path.parent, os.W_OK):
         raise UsageError(f"--csv cannot write to the folder {path.parent}; choose another")
-    is_taken = is_link(path) or path_exists(path)
-    if is_taken and not _is_sheet(path):
+    if _is_taken(path) and not _is_sheet(path):
         raise UsageError(
             f"{path} already exists, and is not a sheet as --csv writes it; choose another name"
         )
 
 
-def save_sheet(path: Path, source: PaymentList, run: PayRun) -> None:
-    """Write a new file or replace an earlier sheet, or raise ``OSError``."""
+def save_sheet(path: Path, source: PaymentList, run: PayRun) -> Path | None:
+    """Write the sheet. An earlier one may have notes and ids of failed payments, so it is kept.
+
+    Returns:
+        The new path of the earlier sheet, or None if there was none.
+
+    Raises:
+        OSError: The sheet cannot be written, or another kind of file has taken its name.
+    """
     text = io.StringIO()
     writer = csv.writer(text)
     writer.writerow(_as_text([*source.headings, *SHEET_HEADINGS]))
@@ -42,10 +50,26 @@ def save_sheet(path: Path, source: PaymentList, run: PayRun) -> None:
         time = "" if line.time_ms is None else time_text(line.time_ms)
         results = [line.outcome, line.transaction_id or "", time, line.detail or ""]
         writer.writerow(_as_text([*cells, *results]))
-    # Hours may have passed since the path was checked.
-    write = replace_file if _is_sheet(path) else create_file
-    # Without a byte order mark, Excel would not read UTF-8.
-    write(path, text.getvalue().encode("utf-8-sig"))
+    content = text.getvalue().encode("utf-8-sig")  # Excel reads UTF-8 only after a byte order mark.
+    with lock_for_update(path):
+        if not _is_sheet(path):  # Hours may have passed since the path was checked.
+            create_file(path, content)
+            return None
+        earlier = _copy_to_numbered_name(path)
+        replace_file(path, content)
+        return earlier
+
+
+def _copy_to_numbered_name(path: Path) -> Path:
+    """Copy ``sheet.csv`` to the first unused name of ``sheet-1.csv``, ``sheet-2.csv`` and so on."""
+    names = (path.with_name(f"{path.stem}-{number}{path.suffix}") for number in count(1))
+    unused = next(name for name in names if not _is_taken(name))
+    create_file(unused, path.read_bytes(), stat.S_IMODE(path.stat().st_mode))
+    return unused
+
+
+def _is_taken(path: Path) -> bool:
+    return is_link(path) or path_exists(path)
 
 
 def _as_text(cells: Iterable[str]) -> list[str]:

@@ -10,7 +10,7 @@ from typing import Final
 from ledger.errors import InsufficientBalance
 from ledger.instruments.transfers import DayLimitExceeded
 from ledger.transaction import OPERATIONS_MAX
-from ledger.values import PublicKey
+from ledger.values import TITLE_SEPARATOR, PublicKey
 from mbi.cli.common.base import Session
 from mbi.cli.common.output import node_text
 from mbi.cli.tx.pay_run.payment_list import memo_problem
@@ -93,7 +93,7 @@ def _try_lines(
     with ExitStack() as cleanup:
         threads = ThreadPoolExecutor(TRIALS_AT_ONCE)
         cleanup.callback(threads.shutdown, cancel_futures=True)
-        trials = threads.map(partial(_try_group, client, run, signers), _groups(lines))
+        trials = threads.map(partial(_try_group, client, run, signers), _groups(run, lines))
         for line, failure in chain.from_iterable(trials):
             line.detail = memo_problem(line.payment.memo)
             if line.detail is not None:
@@ -109,14 +109,16 @@ def _try_lines(
     return tried
 
 
-def _groups(lines: Sequence[Line]) -> list[Sequence[Line]]:
+def _groups(run: PayRun, lines: Sequence[Line]) -> list[Sequence[Line]]:
     """Divide lines into simulations. A transaction has one memo, which an asset can require."""
+    # The transfer of a charged title must be the only operation in its transaction.
+    size = 1 if TITLE_SEPARATOR in run.asset else OPERATIONS_MAX
     with_memo = [line for line in lines if line.payment.memo]
     without_memo = [line for line in lines if not line.payment.memo]
     return [
-        kind[start : start + OPERATIONS_MAX]
+        kind[start : start + size]
         for kind in (with_memo, without_memo)
-        for start in range(0, len(kind), OPERATIONS_MAX)
+        for start in range(0, len(kind), size)
     ]
 
 
