@@ -1,19 +1,20 @@
 """Puts the saved results of several runs side by side.
 
-Runs with equal parameters form one *row*. A row's *marks* are the reasons why its difference from
-another row may not come from the parameters.
+Each folder that the user names is one *row*. No list of parameters could tell which runs are
+repeats, because a result does not record everything, such as the nodes' own settings. A row's
+*marks* are the reasons why its figures may differ from another row's by chance or by mistake.
 """
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from statistics import median, mode
+from statistics import median
 from typing import Final
 
 from msgspec import Struct
 
 from mbi.bench.result import format_number
-from mbi.bench.saved import SavedRun, load_run
+from mbi.bench.saved import Outcome, SavedRun, load_runs
 from mbi.errors import UsageError
 
 MEASURES: Final = {
@@ -34,102 +35,152 @@ class Figure(Struct):
 
 
 class Row(Struct):
-    """The runs with one set of parameters. Its label gives those in which the rows differ."""
+    """The runs in one folder."""
 
-    label: str
-    directories: list[str]
+    name: str
+    """The folder, as the user wrote it."""
+    differences: list[str]
+    """The row's settings and environment, where they are not the same in all rows."""
+    runs: dict[str, Outcome]
+    """How each run ended, by its folder."""
     figures: dict[str, Figure | None]
+    """The figure for each key of ``MEASURES``, or None if no run gives one."""
+    withheld: list[str]
+    """The measures that have no figure because it would mislead."""
+    is_one_machine: bool
+    """Whether the validators of all runs are known to have shared the load generator's machine."""
     marks: list[str]
+
+    def describe_figure(self, measure: str) -> str:
+        """Return, for example, "3,500 (3,400 to 3,600)". A single run has no range."""
+        figure = self.figures[measure]
+        if figure is None:
+            return "withheld" if measure in self.withheld else "not measured"
+        spread = f" ({format_number(figure.low)} to {format_number(figure.high)})"
+        return format_number(figure.median) + (spread if figure.runs > 1 else "")
 
 
 class Comparison(Struct):
     """The document that ``mbi bench compare --json`` prints."""
 
     rows: list[Row]
-    shared_parameters: list[str]
-    environment: dict[str, str]
-    """The most common processor, number of cores and release. A row with others is marked."""
+    shared: list[str]
+    """The settings and the environment that all runs have in common."""
     left_out: dict[str, str]
     """Why each unused result was left out, by its path."""
 
-    def describe_conditions(self) -> str:
-        """Describe the parameters and the machine that the labels leave out."""
-        shared = ", ".join(self.shared_parameters) or "nothing"
-        environment = "; ".join(f"{name}: {value}" for name, value in self.environment.items())
-        return f"All rows share: {shared}. Unless a row is marked otherwise, {environment}."
+    def describe_shared(self) -> str:
+        """Return a sentence about what the rows' differences leave out."""
+        return f"All runs share: {', '.join(self.shared) or 'nothing'}."
+
+    def describe_machines(self) -> str:
+        """Say whether the validators shared one machine, and what follows from that."""
+        local = [row.name for row in self.rows if row.is_one_machine]
+        unknown = [row.name for row in self.rows if not row.is_one_machine]
+        effect = "On one machine, more validators are slower for that reason alone."
+        if not unknown:
+            return f"The validators shared one machine. {effect}"
+        known = f"The validators of {', '.join(local)} shared one machine. " if local else ""
+        return (
+            f"{known}It is not recorded whether the validators of {', '.join(unknown)} shared a "
+            f"machine. {effect}"
+        )
+
+    def describe_runs(self) -> Iterator[str]:
+        """Yield a line with each run's folder, date, verdict and integrity checks."""
+        for row in self.rows:
+            for folder, outcome in row.runs.items():
+                reason = f" ({outcome.reason})" if outcome.reason else ""
+                yield (
+                    f"{folder}: finished {outcome.finished}, verdict {outcome.verdict}{reason}, "
+                    f"integrity checks {outcome.integrity}"
+                )
 
 
 def compare_runs(directories: Sequence[Path]) -> Comparison:
     """Compare the results in these directories, or raise :class:`UsageError` if none is usable."""
-    runs, left_out = _load_runs(directories)
-    if not runs:
-        reasons = "; ".join(f"{path}: {reason}" for path, reason in left_out.items())
-        raise UsageError(f"nothing to compare ({reasons}); name the --report directories of runs")
-    first, *others = runs.values()
-    shared = {
-        name: phrase
-        for name, phrase in first.parameters.items()
-        if all(run.parameters[name] == phrase for run in others)
-    }
-    if shared == first.parameters:
-        del shared["validators"]  # A single row needs a label too.
-    groups: dict[str, dict[Path, SavedRun]] = {}
-    for directory, run in runs.items():
-        label = ", ".join(phrase for name, phrase in run.parameters.items() if name not in shared)
-        groups.setdefault(label, {})[directory] = run
-    usual = {key: mode(run.environment[key] for run in runs.values()) for key in first.environment}
-    rows = [_make_row(label, group, usual) for label, group in groups.items()]
-    return Comparison(rows, list(shared.values()), environment=usual, left_out=left_out)
-
-
-def _load_runs(directories: Sequence[Path]) -> tuple[dict[Path, SavedRun], dict[str, str]]:
-    runs: dict[Path, SavedRun] = {}
-    left_out = {}
+    groups: dict[Path, dict[Path, SavedRun]] = {}
+    left_out: dict[str, str] = {}
     for directory in dict.fromkeys(directories):
-        for path in (directory / "result.json", *sorted(directory.glob("result-partial-*.json"))):
-            try:
-                run = load_run(path)
-            except UsageError as error:
-                left_out[str(path)] = str(error)
-                continue
-            if run in runs.values():  # Counted twice, it would pass for two runs that agree.
-                left_out[str(path)] = "it is a copy of another result"
-            else:
-                runs[directory] = run
-    return runs, left_out
+        runs, reasons = load_runs(directory)
+        left_out |= reasons
+        if runs:
+            groups[directory] = runs
+    if not groups:
+        listed = "; ".join(f"{path}: {reason}" for path, reason in left_out.items())
+        raise UsageError(f"nothing to compare ({listed}); name the --report directories of runs")
+    all_runs = [run for runs in groups.values() for run in runs.values()]
+    differing = _differing_names(all_runs)
+    settings = all_runs[0].settings
+    return Comparison(
+        rows=[_make_row(str(directory), runs, differing) for directory, runs in groups.items()],
+        shared=[phrase for name, phrase in settings.items() if phrase and name not in differing],
+        left_out=left_out,
+    )
 
 
-def _make_row(label: str, runs: Mapping[Path, SavedRun], usual: Mapping[str, str]) -> Row:
-    valid = [run for run in runs.values() if run.figures]
-    marks = []
-    if len(valid) == 1:
-        marks.append("only one run" if len(runs) == 1 else "only one run with figures")
-    oddities = Counter(text for run in runs.values() for text in _find_oddities(run, usual))
+def _differing_names(runs: Sequence[SavedRun]) -> list[str]:
+    """Return the names of the conditions that are not the same in all runs."""
+    names = dict.fromkeys(name for run in runs for name in run.conditions)
+    return [name for name in names if len(_phrases(runs, name)) > 1]
+
+
+def _phrases(runs: Sequence[SavedRun], name: str) -> list[str | None]:
+    return list(dict.fromkeys(run.conditions.get(name) for run in runs))
+
+
+def _make_row(name: str, by_folder: Mapping[Path, SavedRun], differing: Sequence[str]) -> Row:
+    runs = list(by_folder.values())
+    figures = {measure: _summarize(runs, measure) for measure in MEASURES}
+    differences = (" or ".join(filter(None, _phrases(runs, each))) for each in differing)
+    return Row(
+        name=name,
+        differences=list(filter(None, differences)),
+        runs={str(folder): run.outcome for folder, run in by_folder.items()},
+        figures=figures,
+        withheld=[
+            measure
+            for measure, figure in figures.items()
+            if figure is None and any(measure in run.withheld for run in runs)
+        ],
+        is_one_machine=all(run.is_one_machine for run in runs),
+        marks=[*_mark_few_runs(runs, figures), *_mark_unlike_runs(runs), *_mark_oddities(runs)],
+    )
+
+
+def _summarize(runs: Sequence[SavedRun], measure: str) -> Figure | None:
+    values = [value for run in runs if (value := run.figures.get(measure)) is not None]
+    if not values:
+        return None
+    return Figure(median=median(values), low=min(values), high=max(values), runs=len(values))
+
+
+def _mark_few_runs(runs: Sequence[SavedRun], figures: Mapping[str, Figure | None]) -> Iterator[str]:
+    valid = sum(bool(run.figures) for run in runs)
+    if valid == 1:
+        yield "only one run" if len(runs) == 1 else "only one run with figures"
+    for measure, figure in figures.items():
+        if figure is not None and figure.runs < valid:
+            yield f"{MEASURES[measure]} from only {figure.runs} of {valid} runs"
+
+
+def _mark_unlike_runs(runs: Sequence[SavedRun]) -> Iterator[str]:
+    names = _differing_names(runs)
+    for name in names:
+        phrases = (phrase or f"no {name}" for phrase in _phrases(runs, name))
+        yield f"its runs differ: {' or '.join(phrases)}"
+    # This shows a different --batch in results that do not record the option.
+    if not names and len({run.request_size for run in runs}) > 1:
+        yield "its runs differ in the transactions per request"
+
+
+def _mark_oddities(runs: Sequence[SavedRun]) -> Iterator[str]:
+    oddities: Counter[str] = Counter()
+    for run in runs:
+        if run.outcome.verdict != "passed":
+            note = "" if run.figures else " (its figures are withheld)"
+            oddities[f"verdict {run.outcome.verdict}{note}"] += 1
+        # One of the warnings may say that a validator was down.
+        oddities.update(f'warning "{warning}"' for warning in run.warnings)
     for text, count in oddities.items():
-        marks.append(text if count == len(runs) else f"{text} in {count} of {len(runs)} runs")
-    figures: dict[str, Figure | None] = dict.fromkeys(MEASURES)
-    for name, title in MEASURES.items():
-        values = [value for run in valid if (value := run.figures[name]) is not None]
-        if values:
-            figures[name] = Figure(median(values), min(values), max(values), runs=len(values))
-        if 0 < len(values) < len(valid):
-            marks.append(f"{title} from only {len(values)} of {len(valid)} runs")
-    return Row(label=label, directories=list(map(str, runs)), figures=figures, marks=marks)
-
-
-def _find_oddities(run: SavedRun, usual: Mapping[str, str]) -> Iterator[str]:
-    if run.verdict != "passed":
-        yield f"verdict {run.verdict}" + ("" if run.figures else " (its figures are withheld)")
-    for warning in run.warnings:  # One of them may say that a validator was down.
-        yield f'warning "{warning}"'
-    for name, value in run.environment.items():
-        if value != usual[name]:
-            yield f"another {name} ({value})"
-
-
-def describe_figure(figure: Figure | None) -> str:
-    """Return, for example, "3,500 (3,400 to 3,600)". A single run has no range."""
-    if figure is None:
-        return "not measured"
-    spread = f" ({format_number(figure.low)} to {format_number(figure.high)})"
-    return format_number(figure.median) + (spread if figure.runs > 1 else "")
+        yield text if count == len(runs) else f"{text} in {count} of {len(runs)} runs"

@@ -6,33 +6,43 @@ from importlib import resources
 from pathlib import Path
 from string import Template
 
-from mbi.bench.comparison import MEASURES, Comparison, Row, describe_figure
+from mbi.bench.comparison import MEASURES, Comparison, Row
 from mbi.errors import UsageError
 from node.home.files import replace_file
 from storage.files import is_directory, is_file
 
 
-def save_page(comparison: Comparison, path: Path) -> None:
-    """Write the page, or raise :class:`UsageError` if it would replace anything but such a page."""
+def save_page(comparison: Comparison, path: Path) -> Path:
+    """Write the page, and return its path, which gains the suffix ``.html`` if it lacks one.
+
+    Raises:
+        UsageError: The page would replace anything but an earlier comparison.
+    """
+    has_name = path.name not in ("", "..")
+    if has_name and path.suffix.lower() not in (".html", ".htm"):
+        path = path.with_name(f"{path.name}.html")  # A browser would otherwise show its source.
     title = "<title>MBI benchmark comparison</title>"
     if is_directory(path) or (is_file(path) and title.encode() not in path.read_bytes()):
         raise UsageError(f"--report {path} exists and is not a comparison page; name a new file")
     rows = comparison.rows
-    marks = (f"{row.label}: {'; '.join(row.marks)}" for row in rows if row.marks)
+    marks = (f"{row.name}: {'; '.join(row.marks)}" for row in rows if row.marks)
     omissions = (f"{file}: {reason}" for file, reason in comparison.left_out.items())
-    sources = (f"{row.label}: {', '.join(row.directories)}" for row in rows)
+    dates = sorted({run.finished.partition("T")[0] for row in rows for run in row.runs.values()})
+    period = f"on {dates[0]}" if len(dates) == 1 else f"from {dates[0]} to {dates[-1]}"
     assets = resources.files("mbi") / "assets"
     page = Template((assets / "comparison.html").read_text("utf-8")).substitute(
         title=title,
         style=(assets / "report.css").read_text("utf-8"),
-        conditions=escape(comparison.describe_conditions()),
+        lead=escape(f"Measured {period} (UTC). {comparison.describe_machines()}"),
+        shared=escape(comparison.describe_shared()),
         charts="\n".join(_chart(name, rows) for name in MEASURES),
         marks=_list("Hatched bars may differ by chance, or for another reason", marks),
         omissions=_list("Results that were left out", omissions),
-        sources=_list("Folders of the runs", sources),
+        runs=_list("Runs", comparison.describe_runs()),
     )
     path.parent.mkdir(parents=True, exist_ok=True)
     replace_file(path, page.encode(errors="replace"))  # A folder's name may not be valid Unicode.
+    return path
 
 
 def _chart(name: str, rows: Sequence[Row]) -> str:
@@ -48,7 +58,9 @@ def _chart(name: str, rows: Sequence[Row]) -> str:
         if figure is not None and figure.runs > 1:
             ends = f"left: {figure.low / scale:.2%}; right: {1 - figure.high / scale:.2%}"
             shapes += f'<div class="range" style="{ends}"></div>'
-        text = f"<span>{escape(row.label)}</span> <b>{describe_figure(figure)}</b>"
+        text = f'<span class="name">{escape(row.name)}</span> <b>{row.describe_figure(name)}</b>'
+        if row.differences:
+            text += f"<small>{escape(', '.join(row.differences))}</small>"
         lines.append(f'<div class="row">{text}<div class="track">{shapes}</div></div>')
     return "\n".join([*lines, "</section>"])
 

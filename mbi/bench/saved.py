@@ -1,6 +1,5 @@
-"""Reads the parameters and figures of a run from its saved ``result.json``."""
+"""Finds the runs in a folder, and reads their settings and figures from each ``result.json``."""
 
-import re
 from pathlib import Path
 from statistics import mean
 from typing import Annotated, Any, Final, NamedTuple
@@ -8,10 +7,9 @@ from typing import Annotated, Any, Final, NamedTuple
 import msgspec
 
 from ledger.errors import TooLarge
-from mbi.bench.load import SEARCH_BATCH
-from mbi.bench.result import PARTIAL_VERDICTS, RESULT_FORMAT_VERSION
+from mbi.bench.result import PARTIAL_VERDICTS, RESULT_FILE, RESULT_FORMAT_VERSION
 from mbi.errors import UsageError
-from storage.files import read_file
+from storage.files import is_directory, list_directory, path_exists, read_file
 
 RESULT_BYTES_MAX: Final = 16 * 1024 * 1024
 """Limit on ``result.json``. The longest run writes about a megabyte."""
@@ -19,18 +17,73 @@ RESULT_BYTES_MAX: Final = 16 * 1024 * 1024
 _Figures = dict[str, Annotated[float, msgspec.Meta(ge=0, le=1e12)] | None]
 
 
+class Outcome(msgspec.Struct):
+    """When and how a run ended. ``docs/benchmark-reference.md`` explains the verdicts."""
+
+    finished: str
+    """The time in ISO 8601, in UTC."""
+    verdict: str
+    reason: str | None
+    integrity: str
+    """The verdict of the integrity checks."""
+
+
 class SavedRun(NamedTuple):
     """One complete run."""
 
-    finished: str
-    verdict: str
+    outcome: Outcome
     warnings: list[str]
-    parameters: dict[str, str]
-    """A phrase for each parameter, such as "4 validators", by the parameter's name."""
-    environment: dict[str, str]
-    """The processor, the number of cores and the release of the load generator."""
+    settings: dict[str, str | None]
+    """A phrase such as "4 validators" for each option and each part of the environment, by name.
+    It is None for an option that the user left out, and whose default depends on the others."""
+    libraries: dict[str, str]
+    """A phrase such as "uvloop 0.23.0" for each library of the load generator, by name."""
+    request_size: int | None
+    """The transactions in each request, unless a capacity search chose them."""
+    is_one_machine: bool
+    """Whether the validators are known to have shared the load generator's machine."""
     figures: dict[str, float | None]
     """The measurements by name. It is empty if the run's integrity checks failed."""
+    withheld: list[str]
+    """The names of the measurements that are missing because they would mislead."""
+
+    @property
+    def conditions(self) -> dict[str, str | None]:
+        """The settings and the libraries together."""
+        return {**self.settings, **self.libraries}
+
+
+def load_runs(directory: Path) -> tuple[dict[Path, SavedRun], dict[str, str]]:
+    """Read the result in a directory, and those in the folders directly inside it.
+
+    Returns:
+        The complete runs by their folders, and why each other result was left out, by its path.
+
+    Raises:
+        OSError: The directory cannot be listed.
+    """
+    candidates = [directory, *list_directory(directory, "*")]
+    runs: dict[Path, SavedRun] = {}
+    left_out = {}
+    for folder in list(filter(_may_have_result, candidates)) or [directory]:
+        path = folder / RESULT_FILE
+        try:
+            run = load_run(path)
+        except UsageError as error:
+            left_out[str(path)] = str(error)
+            continue
+        if run in runs.values():  # Counted twice, it would pass for two runs that agree.
+            left_out[str(path)] = "it is a copy of another result"
+        else:
+            runs[folder] = run
+    return runs, left_out
+
+
+def _may_have_result(path: Path) -> bool:
+    try:
+        return is_directory(path) and path_exists(path / RESULT_FILE)
+    except OSError:
+        return True  # Reading it fails too, and the user is told why it was left out.
 
 
 def load_run(path: Path) -> SavedRun:
@@ -58,48 +111,77 @@ def _parse_run(result: dict[str, Any]) -> SavedRun:
         "cpu_us_per_transaction": mean(cpu_times_us) if cpu_times_us else None,
     }
     is_violated = "violated" in (result["verdict"], result["integrity"]["verdict"])
+    withheld = ["latency_p50_ms", "latency_p99_ms"] if result["transactions"]["unsent"] else []
+    parameters = result["parameters"]
+    is_search = parameters["mode"] == "capacity_search"
+    versions = msgspec.convert(result["machine"]["versions"], dict[str, str])
+    # The nodes of a local network have names. All others are known only by their URLs.
+    names = [str(node["name"]) for node in result["nodes"]]
+    is_one_machine = bool(names) and not any("://" in name for name in names)
     return SavedRun(
-        finished=str(result["finished"]),
-        verdict="violated" if is_violated else str(result["verdict"]),
+        outcome=Outcome(
+            finished=str(result["finished"]),
+            verdict="violated" if is_violated else str(result["verdict"]),
+            reason=msgspec.convert(result["reason"], str | None),
+            integrity=str(result["integrity"]["verdict"]),
+        ),
         warnings=msgspec.convert(result["warnings"], list[str]),
-        parameters=_describe_parameters(result),
-        environment={
-            "processor": str(result["machine"]["processor"]),
-            "number of cores": str(result["machine"]["cores"]),
-            "release": str(result["machine"]["versions"]["mbi-node"]),
+        settings={
+            **_describe_options(parameters),
+            "local network": "local network" if is_one_machine else None,
+            **_describe_environment(result),
         },
+        libraries={name: f"{name} {versions[name]}" for name in versions if name != "mbi-node"},
+        request_size=None if is_search else int(parameters["batch_size"]),
+        is_one_machine=is_one_machine,
         figures={} if is_violated else msgspec.convert(figures, _Figures),
+        withheld=list(figures) if is_violated else withheld,
     )
 
 
-def _describe_parameters(result: dict[str, Any]) -> dict[str, str]:
+def _describe_options(parameters: dict[str, Any]) -> dict[str, str | None]:
     """Describe what the user chose. The load and batch size that a search chose are results."""
-    parameters = result["parameters"]
-    batch_size = parameters["batch_size"]
     if parameters["mode"] == "capacity_search":
         load = "capacity search"
-        option = re.search(r" --batch[ =](\d+)", result["command"])
-        batch_size = int(option[1]) if option else SEARCH_BATCH
     elif parameters["mode"] == "open_loop":
         load = f"{parameters['rates_per_s'][0]:,.10g} sent a second"
     else:
         load = f"{parameters['concurrency']:,} in flight"
+    batch: str | None = "--batch not recorded"  # Releases before 0.5.0 did not record it.
+    if "batch" in parameters:
+        batch = f"up to {parameters['batch']:,} per request" if parameters["batch"] else None
     validators, nodes = parameters["validators"], parameters["nodes"]
+    return {
+        "validators": _count(validators, "validator"),
+        # Rows with different validators need no second phrase for the number of nodes.
+        "nodes": "one node per validator" if nodes == validators else _count(nodes, "node"),
+        "workload": f"{parameters['workload']} workload",
+        "load": load,
+        "--batch": batch,
+        "duration": f"{parameters['duration_s']:,} s",
+        "accounts": f"{parameters['accounts']:,} accounts",
+        "asset": str(parameters["asset"]),
+    }
+
+
+def _describe_environment(result: dict[str, Any]) -> dict[str, str]:
+    """Describe the nodes' software, and the machine and the software of the load generator."""
     uses = {node["native_verifier"] for node in result["nodes"]}
     extension = "in use" if True in uses else "not in use"
     if len(uses) != 1:
         extension = "on some nodes" if uses else "unknown"
+    releases = result["parameters"].get("node_releases", ["not recorded"])  # As before 0.5.0.
+    machine = result["machine"]
     return {
-        "validators": _count(validators, "validator"),
-        # Rows with different validators need no second label for the number of nodes.
-        "nodes": "one node per validator" if nodes == validators else _count(nodes, "node"),
-        "workload": f"{parameters['workload']} workload",
-        "load": load,
-        "batch": f"up to {batch_size:,} per request",
-        "duration": f"{parameters['duration_s']:,} s",
-        "accounts": f"{parameters['accounts']:,} accounts",
-        "asset": str(parameters["asset"]),
         "extension": f"Rust extension {extension}",
+        "node release": f"node release {' and '.join(releases)}",
+        "benchmark release": f"benchmark release {machine['versions']['mbi-node']}",
+        "commit": f"commit {machine['commit'] or 'unknown'}",
+        "python": f"Python {machine['python']}",
+        "processor": str(machine["processor"]),
+        "cores": _count(machine["cores"], "core"),
+        "memory": f"{machine['memory_bytes'] / 2**30:,.0f} GiB of memory",
+        "system": str(machine["system"]),
     }
 
 

@@ -17,7 +17,7 @@ from dataclasses import replace
 from statistics import mean
 from typing import Final, NamedTuple
 
-from mbi.bench.load import LATENCY_LIMIT_S, SEARCH_TRANSACTIONS_MAX, Plan, Stage
+from mbi.bench.load import LATENCY_LIMIT_S, SEARCH_BATCH, SEARCH_TRANSACTIONS_MAX, Plan, Stage
 from mbi.bench.recording import Recording, per_second
 
 LOADS: Final = (64, 250, 750, 1500, 3000, 4000, 8000, 12_000, 16_000, 32_000, 64_000)
@@ -198,7 +198,8 @@ class Search:
             latency_limit_s = self._latency_limit_s
             estimate_per_s = self._best_per_s * CONFIRMATION_HEADROOM
             limit = self._funded // CONFIRMATIONS_MAX
-        size_max = max(1, min(self._plan.batch, load // REQUESTS_IN_FLIGHT_MIN))
+        batch = self._plan.batch or SEARCH_BATCH
+        size_max = max(1, min(batch, load // REQUESTS_IN_FLIGHT_MIN))
         # Only whole requests are sent, so their size must divide the load.
         request_size = max(size for size in range(1, size_max + 1) if load % size == 0)
         stage = Stage(

@@ -52,6 +52,8 @@ class Target:
     """The size of the validator set, which may differ from the number of URLs."""
     asset: str
     """The asset that the benchmark transfers."""
+    releases: tuple[str, ...] = ()
+    """The different releases that the nodes of ``urls`` run, sorted as text."""
     round_trips_s: tuple[float, ...] = ()
     """The response time of each node before the load, in the order of ``urls``."""
     nodes: tuple[NodeEntry, ...] = ()
@@ -116,6 +118,7 @@ def query_target(
             "and funds behind for ever; measure a development network on similar machines instead"
         )
     _wait_for_catch_up(urls, on_progress)
+    releases = {str(connect(url).get("/v1/status").get("version")) for url in urls}
     client = Client(*url_texts, chain_id=chain_id, timeout=CLIENT_TIMEOUT_S)
     return Target(
         urls=urls,
@@ -123,6 +126,7 @@ def query_target(
         chain_id=Digest(bytes.fromhex(chain_id)),
         validators=len(client.get("/v1/consensus")["validators"]),
         asset=asset,
+        releases=tuple(sorted(releases)),
         round_trips_s=tuple(map(_measure_round_trip_s, urls)),
     )
 

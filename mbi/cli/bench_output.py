@@ -2,17 +2,20 @@
 
 import shutil
 import sys
+import textwrap
 import time
 from pathlib import Path
 from typing import Any, Final
 
 import click
 
-from mbi.bench.comparison import MEASURES, Comparison, describe_figure
+from mbi.bench.comparison import MEASURES, Comparison
 from mbi.bench.result import format_number
 from mbi.cli.common.output import ERASE_LINE, Output
 
 BAR_CHARACTERS: Final = 24
+DIFFERENCES_CHARACTERS: Final = 32
+"""The width at which a row's differences are wrapped, so that they keep the table narrow."""
 TERMINAL_INTERVAL_S: Final = 0.2
 """Shortest time between two redraws of the progress bar."""
 LOG_INTERVAL_S: Final = 5.0
@@ -111,19 +114,27 @@ def print_summary(output: Output, result: dict[str, Any], report_path: Path | No
 
 
 def print_comparison(output: Output, comparison: Comparison) -> None:
-    """Print the rows as a table, and then their marks and the results that were left out."""
-    lines = []
+    """Print the rows as a table, and then their marks, their runs and what was left out."""
+    lines: list[tuple[object, ...]] = []
+    empty_cells = [""] * (1 + len(MEASURES))
     for row in comparison.rows:
-        label = f"{row.label} *" if row.marks else row.label
-        lines.append((label, len(row.directories), *map(describe_figure, row.figures.values())))
-    output.table(("Parameters", "Runs", *MEASURES.values()), lines)
+        name = f"{row.name} *" if row.marks else row.name
+        lines.append((name, len(row.runs), *map(row.describe_figure, MEASURES)))
+        if row.differences:
+            parts = textwrap.wrap(f"({', '.join(row.differences)})", DIFFERENCES_CHARACTERS)
+            lines += [(part, *empty_cells) for part in parts]
+    output.table(("Folder", "Runs", *MEASURES.values()), lines)
     output.text("")
     for row in comparison.rows:
         if row.marks:
-            output.text(f"* {row.label} ({', '.join(row.directories)}): {'; '.join(row.marks)}")
+            output.text(f"* {row.name}: {'; '.join(row.marks)}")
     output.text("A difference may be chance if a row is marked, or if two ranges overlap.")
     output.text("A run with a fixed --rate shows latency, but not capacity.")
-    output.text(comparison.describe_conditions())
+    output.text(comparison.describe_machines())
+    output.text(comparison.describe_shared())
+    output.text("")
+    for line in comparison.describe_runs():
+        output.text(line)
     for path, reason in comparison.left_out.items():
         output.warn(f"left out {path}: {reason}")
 

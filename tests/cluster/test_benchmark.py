@@ -47,6 +47,7 @@ def test_settlement_workload_runs_at_a_fixed_rate(tmp_path: Path) -> None:
     result = bench(tmp_path, 4, "--workload", "settlement", "--rate", "90", "--duration", "2")
     assert_all_accounted_for(result, 180)
     assert [step["offered_per_s"] for step in result["steps"]] == [90]
+    assert result["parameters"]["batch"] is None
     assert json.loads((tmp_path / "result.json").read_text()) == result
     assert result["command"] in (tmp_path / "report.html").read_text()
 
@@ -58,6 +59,10 @@ def test_unbatched_keyed_load_on_one_validator_reports_resource_usage(tmp_path: 
     assert node["cpu_us_per_transaction"] > 0
     assert node["rss_bytes"] > 2**24
     assert node["native_verifier"] == IS_NATIVE
+    shared = mbi(f"bench compare {tmp_path}").out
+    assert "up to 1 per request" in shared
+    assert f"node release {result['machine']['versions']['mbi-node']}" in shared
+    assert "The validators shared one machine" in shared
 
 
 @pytest.mark.parametrize(

@@ -45,7 +45,8 @@ def test_six_commands_compare_named_members_with_seven_validators(
     mbi(stop)
     mbi(f"{run_seven} {short} --port {port}")
     rows = mbi_json(compare)["rows"]
-    assert [row["label"] for row in rows] == ["5 validators", "7 validators"]
+    assert [row["name"] for row in rows] == ["five", "seven"]
+    assert [row["differences"] for row in rows] == [["5 validators"], ["7 validators"]]
     assert rows[0]["figures"]["throughput_per_s"]["median"] == five["throughput_per_s"]
     assert all("only one run" in row["marks"] for row in rows)
 

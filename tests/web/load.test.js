@@ -10,7 +10,7 @@ const RATE = 500;
 const MINUTES = 10;
 
 const urls = nodes.filter((node) => node.chamber).flatMap((node) => ["--url", node.http]);
-const report = join(dirname(process.env.NETWORK), "report");
+const report = join(dirname(process.env.NETWORK), "load-report");
 const options = [
   "--rate",
   RATE,

@@ -2,6 +2,7 @@
 
 import json
 import shutil
+from html import unescape
 from pathlib import Path
 from typing import Any, Final
 
@@ -13,73 +14,111 @@ pytestmark = pytest.mark.usefixtures("user")
 
 RELEASED: Final = Path(__file__).parents[2] / "releases/0.3.0-benchmark"
 """Written by ``mbi bench run --duration 2 --validators 1 --accounts 20``."""
+VERSIONS: Final = json.loads((RELEASED / "result.json").read_text())["machine"]["versions"]
 
 
 def save(name: str, throughput_per_s: Any = 100, **changes: Any) -> None:
     """Save a run that has passed. A dictionary in ``changes`` updates the field's own."""
     result = json.loads((RELEASED / "result.json").read_text())
-    result |= {"verdict": "passed", "finished": name, "throughput_per_s": throughput_per_s}
+    result |= {"verdict": "passed", "reason": None, "finished": name}
+    result["throughput_per_s"] = throughput_per_s
     for field, value in changes.items():
         result[field] = result[field] | value if isinstance(value, dict) else value
-    Path(name).mkdir()
+    Path(name).mkdir(parents=True)
     Path(name, "result.json").write_text(json.dumps(result))
 
 
 def rows_of(directories: str) -> dict[str, Any]:
-    return {row["label"]: row for row in mbi_json(f"bench compare {directories}")["rows"]}
+    return {row["name"]: row for row in mbi_json(f"bench compare {directories}")["rows"]}
 
 
-def node(cpu_us: float, *, is_native: bool = True) -> dict[str, Any]:
-    return {"cpu_us_per_transaction": cpu_us, "native_verifier": is_native}
+def node(cpu_us: float = 1, *, is_native: bool = True, name: str = "gov-1") -> dict[str, Any]:
+    return {"name": name, "cpu_us_per_transaction": cpu_us, "native_verifier": is_native}
+
+
+def table_and_page(directories: str) -> list[str]:
+    table = mbi(f"bench compare {directories} --report page.html").out
+    return [" ".join(table.split()), unescape(Path("page.html").read_text())]
 
 
 def test_result_of_an_earlier_release_opens() -> None:
     comparison = mbi_json(f"bench compare {RELEASED}")
     (row,) = comparison["rows"]
-    assert row["label"] == "1 validator"
     assert [figure["median"] for figure in row["figures"].values()] == [9750.0, 338.7, 500.4, 58.7]
-    assert comparison["environment"]["release"] == "0.3.0"
+    assert {"1 validator", "benchmark release 0.3.0"} <= set(comparison["shared"])
+    for text in table_and_page(str(RELEASED)):
+        assert "2027-01-06" in text
+        assert "disturbed (other programs used up to 95% of this machine's CPU time)" in text
+        assert "integrity checks passed" in text
 
 
-def test_runs_form_one_row_whichever_load_their_searches_chose() -> None:
-    save("a", 100, parameters={"concurrency": 250, "batch_size": 10})
-    save("b", 900, nodes=[node(10), node(30)])
-    save("c", 200, command="mbi bench run --batch=250")
-    save("d", 50, parameters={"validators": 7, "nodes": 7})
-    rows = rows_of("a d b c")
-    assert list(rows) == ["1 validator", "7 validators"]
-    figures = rows["1 validator"]["figures"]
+def test_each_folder_is_a_row_even_with_equal_settings() -> None:
+    save("before", 720)
+    save("after", 200)
+    rows = rows_of("before after")
+    assert [row["figures"]["throughput_per_s"]["median"] for row in rows.values()] == [720, 200]
+
+
+def test_folder_of_runs_gives_their_median_whichever_load_their_searches_chose() -> None:
+    save("one", 100, parameters={"concurrency": 250, "batch_size": 10})
+    save("one/2", 900, nodes=[node(10), node(30)])
+    save("one/3", 200)
+    Path("one/notes").mkdir()
+    save("seven", 50, parameters={"validators": 7, "nodes": 7})
+    rows = rows_of("one seven")
+    figures = rows["one"]["figures"]
     assert figures["throughput_per_s"] == {"median": 200, "low": 100, "high": 900, "runs": 3}
     assert figures["cpu_us_per_transaction"]["low"] == 20
     assert [row["marks"] for row in rows.values()] == [[], ["only one run"]]
-    table = mbi("bench compare a d b c").out
-    assert "200 (100 to 900)" in table
-    assert "* 7 validators (d): only one run" in table
+    _, table, warnings = mbi("bench compare one seven")
+    first, below_first, second, below_second = table.splitlines()[1:5]
+    assert first.startswith("one ")
+    assert "200 (100 to 900)" in first
+    assert second.startswith("seven * ")
+    assert (below_first.strip(), below_second.strip()) == ("(1 validator)", "(7 validators)")
+    assert "* seven: only one run" in table
+    assert not warnings
 
 
 @pytest.mark.parametrize(
-    ("changes", "label"),
+    ("changes", "difference"),
     [
         ({"parameters": {"workload": "keyed"}}, "keyed workload"),
         ({"parameters": {"nodes": 2}}, "2 nodes"),
         ({"parameters": {"duration_s": 60}}, "60 s"),
-        ({"nodes": [node(1, is_native=False)]}, "Rust extension not in use"),
-        ({"nodes": [node(1, is_native=False), node(1)]}, "Rust extension on some nodes"),
-        ({"command": "mbi bench run --batch 1"}, "up to 1 per request"),
-        (
-            {"parameters": {"mode": "closed_loop", "concurrency": 4000, "batch_size": 250}},
-            "4,000 in flight",
-        ),
-        (
-            {"parameters": {"mode": "open_loop", "rates_per_s": [2500.5], "batch_size": 250}},
-            "2,500.5 sent a second",
-        ),
+        ({"parameters": {"batch": 1}}, "up to 1 per request"),
+        ({"parameters": {"node_releases": ["0.4.0", "0.5.0"]}}, "node release 0.4.0 and 0.5.0"),
+        ({"parameters": {"mode": "closed_loop", "concurrency": 4000}}, "4,000 in flight"),
+        ({"parameters": {"mode": "open_loop", "rates_per_s": [2500.5]}}, "2,500.5 sent a second"),
+        ({"nodes": [node(is_native=False)]}, "Rust extension not in use"),
+        ({"nodes": [node(is_native=False), node()]}, "Rust extension on some nodes"),
+        ({"machine": {"commit": "abc-dirty"}}, "commit abc-dirty"),
+        ({"machine": {"python": "3.14.1"}}, "Python 3.14.1"),
+        ({"machine": {"processor": "Other"}}, "Other"),
+        ({"machine": {"cores": 64}}, "64 cores"),
+        ({"machine": {"versions": VERSIONS | {"mbi-node": "9.0"}}}, "benchmark release 9.0"),
+        ({"machine": {"versions": VERSIONS | {"uvloop": "9.0"}}}, "uvloop 9.0"),
     ],
 )
-def test_rows_are_labelled_by_the_parameters_that_differ(changes: Any, label: str) -> None:
-    save("a")
-    save("b", **changes)
-    assert list(rows_of("a b"))[1:] == [label]
+def test_difference_is_listed_between_rows_and_marked_within_one(
+    changes: Any, difference: str
+) -> None:
+    save("both/a")
+    save("both/b", **changes)
+    assert rows_of("both/a both/b")["both/b"]["differences"] == [difference]
+    (mark,) = rows_of("both")["both"]["marks"]
+    assert mark.startswith("its runs differ")
+    assert difference in mark
+
+
+def test_batch_size_that_the_user_did_not_choose_is_not_listed() -> None:
+    for name, rate, size in (("slow", 100, 2), ("fast/1", 5000, 100), ("fast/2", 5000, 1)):
+        load = {"mode": "open_loop", "rates_per_s": [rate], "batch_size": size}
+        save(name, parameters=load | ({"batch": None} if name == "slow" else {}))
+    rows = rows_of("slow fast")
+    assert rows["slow"]["differences"] == ["100 sent a second"]
+    # Older results do not record --batch, but here only that option can explain the sizes.
+    assert rows["fast"]["marks"] == ["its runs differ in the transactions per request"]
 
 
 @pytest.mark.parametrize(
@@ -87,29 +126,41 @@ def test_rows_are_labelled_by_the_parameters_that_differ(changes: Any, label: st
     [
         ({"verdict": "overloaded"}, "verdict overloaded in 1 of 3 runs"),
         ({"warnings": ["mof was not voting"]}, 'warning "mof was not voting" in 1 of 3 runs'),
-        ({"machine": {"processor": "Other"}}, "another processor (Other) in 1 of 3 runs"),
-        ({"machine": {"cores": 64}}, "another number of cores (64) in 1 of 3 runs"),
-        ({"machine": {"versions": {"mbi-node": "9.0"}}}, "another release (9.0) in 1 of 3 runs"),
         ({"latency_ms": {"p99": None}}, "p99 latency (ms) from only 2 of 3 runs"),
     ],
 )
 def test_row_with_an_unusual_run_is_marked(changes: Any, mark: str) -> None:
-    save("a", **changes)
-    save("b")
-    save("c")
-    assert rows_of("a b c")["1 validator"]["marks"] == [mark]
+    save("runs/a", **changes)
+    save("runs/b")
+    save("runs/c")
+    assert rows_of("runs")["runs"]["marks"] == [mark]
+
+
+def test_comparison_says_whose_validators_shared_a_machine() -> None:
+    save("local")
+    save("remote", nodes=[node(name="http://gov-1:26101")])
+    for text in table_and_page("local"):
+        assert "The validators shared one machine" in text
+    for text in table_and_page("local remote"):
+        assert "The validators of local shared one machine" in text
+        assert "not recorded whether the validators of remote shared" in text
+
+
+def test_latency_of_a_run_that_fell_behind_is_called_withheld() -> None:
+    save("behind", latency_ms={"p50": None, "p99": None}, transactions={"unsent": 5}, nodes=[])
+    for text in table_and_page("behind"):
+        assert (text.count("withheld"), text.count("not measured")) == (2, 1)
 
 
 def test_run_with_failed_integrity_checks_gives_no_figure() -> None:
-    save("bad", 98_765, verdict="violated", integrity={"verdict": "violated"})
-    save("good", 100)
-    row = rows_of("bad good")["1 validator"]
+    save("runs/bad", 98_765, verdict="violated", integrity={"verdict": "violated"})
+    save("runs/good", 100)
+    row = rows_of("runs")["runs"]
     assert row["figures"]["throughput_per_s"]["high"] == 100
     assert row["marks"][0] == "only one run with figures"
     assert "violated" in row["marks"][1]
-    table = mbi("bench compare bad --report page.html").out
-    for text in (table, Path("page.html").read_text()):
-        assert text.count("not measured") == 4
+    for text in table_and_page("runs/bad"):
+        assert "not measured" not in text
         assert "98,765" not in text
 
 
@@ -131,7 +182,7 @@ def test_unusable_result_is_named_and_left_out(changes: Any, reason: str) -> Non
     save("good")
     save("bad", **changes)
     outcome = mbi("bench compare good bad --report page.html --json")
-    assert json.loads(outcome.out)["rows"][0]["directories"] == ["good"]
+    assert [row["name"] for row in json.loads(outcome.out)["rows"]] == ["good"]
     for text in (outcome.err, Path("page.html").read_text()):
         assert f"bad/result.json: {reason}" in text
     assert f"bad/result.json: {reason}" in mbi_error("bench compare bad")
@@ -144,20 +195,29 @@ def test_file_that_is_no_result_is_damaged(content: bytes) -> None:
 
 
 def test_neither_a_copy_nor_a_partial_result_counts_as_a_second_run() -> None:
-    save("a")
-    save("b", verdict="aborted")
-    shutil.copytree("a", "copy")
-    shutil.copy("b/result.json", "a/result-partial-1.json")
-    comparison = mbi_json("bench compare a a copy")
-    assert comparison["rows"][0]["marks"] == ["only one run"]
-    assert list(comparison["left_out"]) == ["a/result-partial-1.json", "copy/result.json"]
+    save("runs/a")
+    save("runs/b", verdict="aborted")
+    shutil.copytree("runs/a", "runs/copy")
+    Path("empty").mkdir()
+    comparison = mbi_json("bench compare runs runs empty")
+    assert [row["marks"] for row in comparison["rows"]] == [["only one run"]]
+    left_out = ["runs/b/result.json", "runs/copy/result.json", "empty/result.json"]
+    assert list(comparison["left_out"]) == left_out
+
+
+@pytest.mark.parametrize(
+    ("name", "path"), [("both", "both.html"), ("v0.5", "v0.5.html"), ("out/a.HTML", "out/a.HTML")]
+)
+def test_page_gets_a_name_that_a_browser_opens(name: str, path: str) -> None:
+    save("both")
+    for _ in range(2):
+        assert f"report: {path}\n" in mbi(f"bench compare both --report {name}").err
+    assert Path(path).read_text().startswith("<!doctype html>")
 
 
 def test_page_replaces_only_an_earlier_comparison() -> None:
     save("a")
-    for _ in range(2):
-        mbi("bench compare a --report out/page.html")
-    before = Path("a/result.json").read_bytes()
-    for path in ("a", "a/result.json"):
+    Path("a/report.html").write_text("mine")
+    for path in (".", "a/report.html", "a/report"):
         assert "is not a comparison page" in mbi_error(f"bench compare a --report {path}")
-    assert Path("a/result.json").read_bytes() == before
+    assert Path("a/report.html").read_text() == "mine"
