@@ -16,8 +16,9 @@ from storage import votes
 from storage.schema import SIGN_FLOOR_KEY, VIEW_CERTIFICATES, VOTES, decode_round
 from tests.testbed.bed import Bed, network
 from tests.testbed.clients import Clients
-from tests.testbed.faulty import Faulty, Sent, withhold
+from tests.testbed.faulty import Faulty, withhold
 from tests.testbed.host import Host
+from tests.testbed.links import Sent
 
 pytestmark = pytest.mark.slow
 
