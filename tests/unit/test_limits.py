@@ -26,7 +26,7 @@ from node.sync.server import PAGE_BYTES_MAX
 from p2p import messages
 from p2p.messages import BLOCK_WIRE_BYTES_MAX
 from p2p.protocol import FRAME_BYTES_MAX, QUEUE_LIMITS, Limits
-from tests.consensus.simulation import limits
+from tests.simulation import limits
 
 SLOW_LINK_BYTES_PER_S = 1_900_000 // 8
 """A link of 2 Mbit/s, of which packet headers take a twentieth."""

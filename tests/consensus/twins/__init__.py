@@ -6,7 +6,7 @@ the rounds that several scenarios have in common are run only once.
 
 ``scenarios`` enumerates the scenarios, ``world`` runs the instances, and ``campaign`` runs ranges
 of scenarios. Labels such as I1 name invariants of the simulator
-(``tests/consensus/simulation/checker.py``).
+(``tests/simulation/checker.py``).
 
 The scenarios have seven views. They do not cover crashes, set changes, the ledger or real
 signatures.

@@ -7,11 +7,11 @@ import pytest
 from consensus.guard import Guard
 from ledger.validators import ValidatorSet, Value, VoteKind
 from ledger.values import View
-from tests.consensus.simulation.mutants import Replacement, is_two_thirds, permits_without_nullified
 from tests.consensus.twins import campaign
 from tests.consensus.twins.campaign import Branches, play
 from tests.consensus.twins.scenarios import CONFIG_CYCLE, Enumeration, partitions
 from tests.consensus.twins.world import Config, World
+from tests.simulation.mutants import Replacement, is_two_thirds, permits_without_nullified
 
 SAMPLE = range(2_000, 4_600)
 """Scenario numbers that include every configuration of four validators."""

@@ -4,7 +4,7 @@ A Hypothesis state machine feeds one replica inputs from peers, timers and the a
 order. They include validly signed messages from all validators, malformed messages, unrequested
 responses, and restarts that lose unsynced writes. More than a third of the validators may be faulty
 here, so the engine is allowed to halt. The labels I3, I8 and I10 name invariants of the simulator
-(see ``tests/consensus/simulation/checker.py``).
+(see ``tests/simulation/checker.py``).
 """
 
 from random import Random
@@ -45,7 +45,7 @@ from ledger.validators import NULL_VALUE, Value, Vote, VoteKind, are_conflicting
 from ledger.values import UINT64_MAX, Digest, Height, View, encode
 from p2p.errors import P2PError
 from p2p.messages import decode_message
-from tests.consensus.simulation.byzantine import distort
+from tests.simulation.byzantine import distort
 from tests.support.engine import EPOCH, Block, DrivenReplica, Net
 
 NET = Net(2, 2)

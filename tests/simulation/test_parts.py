@@ -15,11 +15,11 @@ from ledger.values import Digest, Epoch, Signature, View
 from p2p.messages import GetChain, Message, TransactionBatch
 from storage.errors import StoreCorrupt
 from storage.kv import Batch
-from tests.consensus.simulation.hardware import Disk, Link, Network, Timeline
-from tests.consensus.simulation.options import Options, expand, has_quorum_without, validator_names
-from tests.consensus.simulation.puppets import Conspiracy
-from tests.consensus.simulation.test_scenarios import Scenario
-from tests.consensus.simulation.workload import Governance
+from tests.simulation.hardware import Disk, Link, Network, Timeline
+from tests.simulation.options import Options, expand, has_quorum_without, validator_names
+from tests.simulation.puppets import Conspiracy
+from tests.simulation.test_scenarios import Scenario
+from tests.simulation.workload import Governance
 
 
 def batch_of(disk: Disk, key: bytes, value: bytes = b"1") -> Batch:

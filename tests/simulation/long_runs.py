@@ -1,6 +1,6 @@
 """The phase of a long run in which nodes fall further behind than the node's limits reach.
 
-The network has healed, the limits are small (:mod:`tests.consensus.simulation.limits`), and traffic
+The network has healed, the limits are small (:mod:`tests.simulation.limits`), and traffic
 goes on throughout. After each episode, every core node must follow the chain again (FOLLOW).
 """
 
@@ -12,9 +12,9 @@ from msgspec.structs import replace
 from consensus.rules import EXECUTION_LAG_MAX, time_gap_ms
 from ledger.instruments.governance import SetParameters
 from ledger.validators import VoteKind
-from tests.consensus.simulation.byzantine import Abstainer
-from tests.consensus.simulation.limits import CERTIFICATE_VIEWS, SEGMENT_BLOCKS
-from tests.consensus.simulation.liveness import (
+from tests.simulation.byzantine import Abstainer
+from tests.simulation.limits import CERTIFICATE_VIEWS, SEGMENT_BLOCKS
+from tests.simulation.liveness import (
     LIVENESS_MS,
     STALL_MS,
     execution_lag,
@@ -22,8 +22,8 @@ from tests.consensus.simulation.liveness import (
     require_progress,
     time_gaps_ms,
 )
-from tests.consensus.simulation.workload import VALIDITY_MS, Traffic, Workload
-from tests.consensus.simulation.world import World
+from tests.simulation.workload import VALIDITY_MS, Traffic, Workload
+from tests.simulation.world import World
 
 ABSENCE_BLOCKS: Final = (SEGMENT_BLOCKS + CERTIFICATE_VIEWS, 2 * SEGMENT_BLOCKS)
 """Fewest and most blocks that an absent node misses."""

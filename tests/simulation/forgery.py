@@ -15,10 +15,10 @@ from consensus.rules import EXECUTION_LAG_MAX, time_gap_ms
 from ledger.block import Block, Header, transactions_root
 from ledger.transaction import wire_hash
 from ledger.values import Digest, View
-from tests.consensus.simulation.universe import BLOCK_TRANSACTIONS_MAX
+from tests.simulation.universe import BLOCK_TRANSACTIONS_MAX
 
 if TYPE_CHECKING:
-    from tests.consensus.simulation.world import World
+    from tests.simulation.world import World
 
 
 class Draft(Struct, frozen=True):

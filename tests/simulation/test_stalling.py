@@ -11,12 +11,12 @@ from consensus.catchup import FETCH_BY_HASH_MAX
 from ledger.instruments.governance import SetParameters
 from node.sync.fetches import REQUEST_TIMEOUT_MS
 from p2p.messages import CHAIN_BLOCKS_MAX
-from tests.consensus.simulation import process
-from tests.consensus.simulation.byzantine import Staller, Tactic
-from tests.consensus.simulation.options import Options
-from tests.consensus.simulation.simulation import require_progress_despite_stallers
-from tests.consensus.simulation.test_scenarios import GOVERNANCE_MS, HOUR_MS, Scenario
-from tests.consensus.simulation.universe import Universe
+from tests.simulation import process
+from tests.simulation.byzantine import Staller, Tactic
+from tests.simulation.options import Options
+from tests.simulation.simulation import require_progress_despite_stallers
+from tests.simulation.test_scenarios import GOVERNANCE_MS, HOUR_MS, Scenario
+from tests.simulation.universe import Universe
 
 DRIP = Tactic(delay_ms=REQUEST_TIMEOUT_MS - 1_000, page_blocks=1, uncertified_blocks=10**9)
 """Sends one block at a time, each just before the timeout, and never a certificate."""

@@ -10,9 +10,9 @@ import pytest
 from consensus.ports import RequestProposal
 from ledger.values import Digest, Epoch, View
 from p2p.messages import BlockResponse, TransactionBatch, Transactions
-from tests.consensus.simulation.leaders import FaultyLeader
-from tests.consensus.simulation.options import LEADER_FAULTS, Options
-from tests.consensus.simulation.test_scenarios import Scenario
+from tests.simulation.leaders import FaultyLeader
+from tests.simulation.options import LEADER_FAULTS, Options
+from tests.simulation.test_scenarios import Scenario
 
 pytestmark = pytest.mark.simulation
 

@@ -34,11 +34,11 @@ from p2p.messages import (
     TransactionBatch,
     Transactions,
 )
-from tests.consensus.simulation.forgery import FORGERIES, PROPOSAL_ONLY_FORGERIES, Draft
-from tests.consensus.simulation.universe import BLOCK_TRANSACTIONS_MAX
+from tests.simulation.forgery import FORGERIES, PROPOSAL_ONLY_FORGERIES, Draft
+from tests.simulation.universe import BLOCK_TRANSACTIONS_MAX
 
 if TYPE_CHECKING:
-    from tests.consensus.simulation.world import World
+    from tests.simulation.world import World
 
 
 class Conspiracy:

@@ -1,6 +1,6 @@
 """The simulated environment of the nodes: virtual time, the network and the disks.
 
-These classes can lose, delay and corrupt data. :mod:`tests.consensus.simulation.faults` decides
+These classes can lose, delay and corrupt data. :mod:`tests.simulation.faults` decides
 when they do.
 """
 
@@ -25,7 +25,7 @@ from p2p.messages import Message, decode_message
 from storage.errors import StoreCorrupt
 from storage.kv import LOWEST_KEY, Batch, KeyValueStore, MemoryBatch
 from storage.torn_log import find_torn_tail
-from tests.consensus.simulation.checker import Violation
+from tests.simulation.checker import Violation
 from tests.support.torn_writes import append_batch, tear
 
 # --- Time -----------------------------------------------------------------------------------------

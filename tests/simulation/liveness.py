@@ -4,9 +4,9 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from consensus.rules import time_gap_ms
-from tests.consensus.simulation.checker import Violation
-from tests.consensus.simulation.workload import Workload
-from tests.consensus.simulation.world import World
+from tests.simulation.checker import Violation
+from tests.simulation.workload import Workload
+from tests.simulation.world import World
 
 LIVENESS_MS: Final = 60_000
 """Time allowed for finality after healing. It covers catching up and two consecutive failed leaders

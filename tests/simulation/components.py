@@ -32,7 +32,7 @@ from storage.kv import Batch
 from storage.schema import HEAD_KEY
 
 if TYPE_CHECKING:
-    from tests.consensus.simulation.process import Process
+    from tests.simulation.process import Process
 
 NONCE_BYTES = 16
 

@@ -7,8 +7,8 @@ from ledger.instruments.governance import SetValidators
 from ledger.validators import ValidatorSet, Vote, VoteKind
 from ledger.values import Digest
 from p2p.messages import Message
-from tests.consensus.simulation.options import Options
-from tests.consensus.simulation.test_scenarios import GOVERNANCE_MS, Scenario
+from tests.simulation.options import Options
+from tests.simulation.test_scenarios import GOVERNANCE_MS, Scenario
 
 JOINER: Final = 4
 """The index of the first joiner."""

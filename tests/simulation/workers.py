@@ -8,9 +8,9 @@ import signal
 import traceback
 from typing import Final
 
-from tests.consensus.simulation.mutants import MUTANTS, Finding, find
-from tests.consensus.simulation.options import expand
-from tests.consensus.simulation.simulation import Result, run
+from tests.simulation.mutants import MUTANTS, Finding, find
+from tests.simulation.options import expand
+from tests.simulation.simulation import Result, run
 
 GC_THRESHOLD: Final = 500_000
 """Number of allocations that triggers garbage collection. Most runs allocate fewer objects."""

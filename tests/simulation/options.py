@@ -46,7 +46,7 @@ BEHAVIOURS: Final = (
     "flooder",
     *("staller",) * 3,
 )
-"""Names of the Byzantine actors in :mod:`tests.consensus.simulation.byzantine`, repeated to weight
+"""Names of the Byzantine actors in :mod:`tests.simulation.byzantine`, repeated to weight
 the draw. The forger is the most frequent because it has many rules to break."""
 
 LEADER_FAULTS: Final = (
@@ -61,7 +61,7 @@ LEADER_FAULTS: Final = (
     "partial proposal",
     "alternating",
 )
-"""Names of the lasting faults in :mod:`tests.consensus.simulation.leaders`."""
+"""Names of the lasting faults in :mod:`tests.simulation.leaders`."""
 
 LONG_RUN_EVERY: Final = 4
 """One seed in this many gives a *long run*, unless its network is large or cannot be live."""
@@ -161,7 +161,7 @@ def expand(seed: int) -> Options:
 
 
 def _make_long(options: Options, random: Random) -> Options:
-    """Add the situations of :mod:`tests.consensus.simulation.long_runs`."""
+    """Add the situations of :mod:`tests.simulation.long_runs`."""
     byzantine = dict(options.byzantine)
     if random.random() < 0.5:
         byzantine = dict.fromkeys(byzantine, "abstainer")

@@ -1,6 +1,6 @@
 """Command line of the simulator: run many seeds, replay one seed, or test the mutants.
 
-Run ``python -m tests.consensus.simulation`` with these options::
+Run ``python -m tests.simulation`` with these options::
 
     --seeds 0..2000 --jobs 2    run seeds and print a JSON summary
     --seed 41 --trace           replay one seed and print every event
@@ -19,10 +19,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from tests.consensus.simulation.mutants import MUTANTS
-from tests.consensus.simulation.options import expand
-from tests.consensus.simulation.simulation import Result, run
-from tests.consensus.simulation.workers import (
+from tests.simulation.mutants import MUTANTS
+from tests.simulation.options import expand
+from tests.simulation.simulation import Result, run
+from tests.simulation.workers import (
     find_mutant,
     reduce_garbage_collection,
     run_with_time_limit,
@@ -40,7 +40,7 @@ def explain(result: Result) -> str:
     return (
         f"seed {result.seed} violates {result.invariant} at {result.at_ms} ms: {result.detail}\n"
         f"  options: {expand(result.seed)}\n"
-        f"  replay:  python -m tests.consensus.simulation --seed {result.seed} --trace"
+        f"  replay:  python -m tests.simulation --seed {result.seed} --trace"
     )
 
 
@@ -103,7 +103,7 @@ def main() -> int:
     """Run the command and return its exit code."""
     formatter = argparse.RawDescriptionHelpFormatter
     parser = argparse.ArgumentParser(
-        "python -m tests.consensus.simulation", None, __doc__, formatter_class=formatter
+        "python -m tests.simulation", None, __doc__, formatter_class=formatter
     )
     parser.add_argument("--seeds", default="0..200", help="range a..b, excluding b")
     parser.add_argument("--seed", type=int, help="run this seed only")

@@ -1,7 +1,7 @@
 """Byzantine validators that run the real consensus engine, and the registry of all actors.
 
 The actors here tamper with the messages that a correct engine sends. Those in
-:mod:`tests.consensus.simulation.puppets` are scripted instead. Slow or crashed validators need no
+:mod:`tests.simulation.puppets` are scripted instead. Slow or crashed validators need no
 actor, because faults on honest nodes cover those cases.
 """
 
@@ -30,11 +30,11 @@ from p2p.messages import (
     TransactionBatch,
     Transactions,
 )
-from tests.consensus.simulation.process import Node
-from tests.consensus.simulation.puppets import Equivocator, Flooder, Forger, Puppet
+from tests.simulation.process import Node
+from tests.simulation.puppets import Equivocator, Flooder, Forger, Puppet
 
 if TYPE_CHECKING:
-    from tests.consensus.simulation.world import World
+    from tests.simulation.world import World
 
 
 class EngineActor:

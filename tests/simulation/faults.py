@@ -11,12 +11,12 @@ from typing import Final
 from ledger.validators import RoundNumber
 from ledger.values import Epoch, View
 from storage.schema import QUARANTINE_KEY, SIGN_FLOOR_KEY, decode_round
-from tests.consensus.simulation.hardware import Image
-from tests.consensus.simulation.leaders import FaultyLeader
-from tests.consensus.simulation.options import has_quorum_without
-from tests.consensus.simulation.process import Node
-from tests.consensus.simulation.workload import Governance
-from tests.consensus.simulation.world import World
+from tests.simulation.hardware import Image
+from tests.simulation.leaders import FaultyLeader
+from tests.simulation.options import has_quorum_without
+from tests.simulation.process import Node
+from tests.simulation.workload import Governance
+from tests.simulation.world import World
 
 DOWN_MS: Final = (10, 200, 3_000, 12_000)
 """Upper bounds for the downtime of a crashed node. Each crash picks one bound at random."""

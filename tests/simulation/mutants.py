@@ -35,11 +35,11 @@ from node.sync import fetches
 from node.sync.fetches import BadResponse, ChainFetch, Fetch, FetchedBlock
 from p2p.messages import BLOCK_WIRE_BYTES_MAX, Response
 from storage.chain import ChainStore
-from tests.consensus.simulation import process, test_joiners
-from tests.consensus.simulation import test_scenarios as scenarios
-from tests.consensus.simulation.checker import Violation
-from tests.consensus.simulation.options import Options, expand
-from tests.consensus.simulation.simulation import run
+from tests.simulation import process, test_joiners
+from tests.simulation import test_scenarios as scenarios
+from tests.simulation.checker import Violation
+from tests.simulation.options import Options, expand
+from tests.simulation.simulation import run
 
 Replacement = tuple[object, str, object]
 """The arguments of ``patch.object``: a module or class, an attribute name, and the new value."""

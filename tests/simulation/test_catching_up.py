@@ -15,16 +15,16 @@ from ledger.values import Epoch, View, encode
 from node.blocks.validation import TIME_AHEAD_MS_MAX
 from node.sync import fetches
 from p2p.messages import ChainResponse, GetChain, Message, Response
-from tests.consensus.simulation.checker import check_stored_runs
-from tests.consensus.simulation.limits import CERTIFICATE_VIEWS, SEGMENT_BLOCKS, small_limits
-from tests.consensus.simulation.liveness import (
+from tests.simulation.checker import check_stored_runs
+from tests.simulation.limits import CERTIFICATE_VIEWS, SEGMENT_BLOCKS, small_limits
+from tests.simulation.liveness import (
     execution_lag,
     require_height,
     require_newcomer_catches_up,
 )
-from tests.consensus.simulation.options import Options
-from tests.consensus.simulation.test_scenarios import HOUR_MS, Scenario
-from tests.consensus.simulation.workload import Traffic
+from tests.simulation.options import Options
+from tests.simulation.test_scenarios import HOUR_MS, Scenario
+from tests.simulation.workload import Traffic
 
 OBSERVER = 4
 """The index of the first observer."""

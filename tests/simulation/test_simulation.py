@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.consensus.simulation import __main__ as campaign
-from tests.consensus.simulation.__main__ import explain
-from tests.consensus.simulation.mutants import MUTANTS, Mutant, find
-from tests.consensus.simulation.options import expand
-from tests.consensus.simulation.simulation import Result, run
+from tests.simulation import __main__ as campaign
+from tests.simulation.__main__ import explain
+from tests.simulation.mutants import MUTANTS, Mutant, find
+from tests.simulation.options import expand
+from tests.simulation.simulation import Result, run
 
 SEEDS = 200
 """The test suite runs the seeds below this, but only a few of their long runs.
@@ -63,8 +63,8 @@ def test_two_runs_of_a_seed_have_the_same_trace_hash(seed: int) -> None:
 def test_trace_hash_does_not_depend_on_the_hash_seed() -> None:
     """The iteration order of sets of bytes or strings must not influence any decision."""
     program = (
-        "from tests.consensus.simulation.options import expand\n"
-        "from tests.consensus.simulation.simulation import run\n"
+        "from tests.simulation.options import expand\n"
+        "from tests.simulation.simulation import run\n"
         f"print([run(expand(seed), traced=True).digest for seed in {DETERMINISM_SEEDS}])"
     )
     outputs = {
@@ -168,6 +168,6 @@ def test_command_names_failed_seeds_and_how_to_replay_them(
     for expected in (
         "seed 11 violates I1 at 1234 ms: two final blocks at height 3",
         "loss_percent=",
-        "python -m tests.consensus.simulation --seed 11 --trace",
+        "python -m tests.simulation --seed 11 --trace",
     ):
         assert (expected in printed.err) == bool(failed)

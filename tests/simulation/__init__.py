@@ -4,7 +4,7 @@ The simulated nodes run the production consensus engine, ledger, block handling 
 Time, the network and the disks are simulated, in a single thread. A seed determines the size of the
 network, its faults, its Byzantine validators and every random choice, so a failing seed can be
 replayed event by event. A run injects faults, then heals the network and requires progress. The
-invariants in :mod:`tests.consensus.simulation.checker` are checked throughout.
+invariants in :mod:`tests.simulation.checker` are checked throughout.
 
 Modules:
 

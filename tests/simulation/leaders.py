@@ -10,8 +10,8 @@ from typing import Final
 
 from consensus.messages import Proposal
 from p2p.messages import BlockResponse, Message, TransactionBatch, Transactions
-from tests.consensus.simulation.process import PAUSE_PERIOD_MS
-from tests.consensus.simulation.world import World
+from tests.simulation.process import PAUSE_PERIOD_MS
+from tests.simulation.world import World
 
 SLOW_RUNNING_MS: Final = PAUSE_PERIOD_MS // 20
 """A slow validator runs 5% of the time."""

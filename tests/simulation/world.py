@@ -1,8 +1,8 @@
 """Assembles one simulated network: its nodes, links, checker and random number generator.
 
 The :class:`World` identifies nodes by index and tracks their connections. It provides the actions
-that boot and crash nodes. :mod:`tests.consensus.simulation.faults` decides when those actions
-happen, and :mod:`tests.consensus.simulation.simulation` drives the phases of a run.
+that boot and crash nodes. :mod:`tests.simulation.faults` decides when those actions
+happen, and :mod:`tests.simulation.simulation` drives the phases of a run.
 """
 
 from collections import Counter
@@ -20,13 +20,13 @@ from ledger.block import Block
 from ledger.validators import Value, VoteKind
 from ledger.values import Digest, Epoch, Signature, View
 from storage.schema import QUARANTINE_KEY
-from tests.consensus.simulation.byzantine import ACTORS, Actor
-from tests.consensus.simulation.checker import Checker, Violation
-from tests.consensus.simulation.hardware import Disk, Image, Link, Network, Timeline
-from tests.consensus.simulation.options import Options
-from tests.consensus.simulation.process import Node, Process
-from tests.consensus.simulation.puppets import Conspiracy
-from tests.consensus.simulation.universe import GENESIS_TIME_MS, Universe
+from tests.simulation.byzantine import ACTORS, Actor
+from tests.simulation.checker import Checker, Violation
+from tests.simulation.hardware import Disk, Image, Link, Network, Timeline
+from tests.simulation.options import Options
+from tests.simulation.process import Node, Process
+from tests.simulation.puppets import Conspiracy
+from tests.simulation.universe import GENESIS_TIME_MS, Universe
 
 CLOCK_START_MS: Final = 60_000
 """Time from the genesis block to the start of a run. It exceeds the clock skew of any node."""
