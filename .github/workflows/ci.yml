@@ -81,6 +81,25 @@ jobs:
         env:
           PYTHON: ${{ steps.python.outputs.python-path }}
 
+  simulation:
+    name: Simulator campaign
+    # It takes too long for every change, so it runs once a week.
+    if: github.event_name == 'schedule'
+    runs-on: ubuntu-26.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v7
+        id: python
+        with:
+          python-version-file: .python-version
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: make simulate SEEDS=0..2000 && make simulate ARGS=--mutants
+        env:
+          PYTHON: ${{ steps.python.outputs.python-path }}
+
   pip-audit:
     name: Known vulnerabilities
     runs-on: ubuntu-26.04

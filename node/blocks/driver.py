@@ -1,10 +1,9 @@
 """Runs the consensus engine: queues its inputs, persists its votes, and handles its block effects.
 
 The engine performs no I/O. It returns *effects*, which are instructions such as "send this vote".
-Like the engine, the driver has no event loop, timer or socket. ``node.runner`` calls it in
-production, and the simulator calls it with a virtual clock. The caller runs the engine in *turns*,
-each of which has three steps. The order of these steps makes a crash at any point safe (see the
-persistence rules P1 to P4 in ``docs/protocol.md``):
+Like the engine, the driver has no event loop, timer or socket. Its caller, ``node.runner``, runs
+the engine in *turns*, each of which has three steps. The order of these steps makes a crash at any
+point safe (see the persistence rules P1 to P4 in ``docs/protocol.md``):
 
 1. :meth:`Driver.turn` passes the queued inputs to the engine and returns its effects.
 2. :meth:`Driver.prepare_write` returns the batch that must be durable before any of these effects

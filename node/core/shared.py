@@ -25,7 +25,7 @@ charged to that peer's CPU budget."""
 class Core:
     """The chain, the mempool and the other shared state of one node.
 
-    This class owns no task, thread or socket, so the simulator and the tests use it unchanged.
+    This class owns no task, thread or socket, so the tests use it unchanged.
     """
 
     def __init__(

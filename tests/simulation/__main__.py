@@ -11,6 +11,7 @@ The exit code is 1 if a seed fails or a mutant is not detected.
 
 import argparse
 import json
+import logging
 import sys
 import time
 from collections import Counter
@@ -20,15 +21,15 @@ from pathlib import Path
 from typing import Final
 
 from tests.simulation.mutants import MUTANTS
-from tests.simulation.options import expand
+from tests.simulation.options import expand, features
 from tests.simulation.simulation import Result, run
 from tests.simulation.workers import (
     find_mutant,
-    reduce_garbage_collection,
+    prepare_worker,
     run_with_time_limit,
 )
 
-CHUNK_SEEDS: Final = 8
+CHUNK_SEEDS: Final = 4
 """Number of seeds that a worker process receives at a time."""
 
 PROGRESS_SECONDS: Final = 10.0
@@ -57,6 +58,8 @@ class CampaignStatistics:
     """Number of seeds with each network size, feature and Byzantine behaviour."""
     healed: list[tuple[int, int]] = field(default_factory=list)
     """For each seed, the milliseconds from healing to finality, and the seed's number."""
+    payments: list[tuple[int, int]] = field(default_factory=list)
+    """For each timed run, its greatest latency in milliseconds, and the seed's number."""
 
     def add(self, result: Result) -> None:
         """Add the result of one run."""
@@ -70,32 +73,32 @@ class CampaignStatistics:
         self.coverage += result.coverage
         if result.healed_ms is not None:
             self.healed.append((result.healed_ms, result.seed))
-        options = expand(result.seed)
-        self.kinds[f"{options.government}+{options.commercial} validators"] += 1
-        self.kinds["whole chamber Byzantine"] += options.whole_chamber
-        self.kinds["real signatures"] += options.real_signatures
-        self.kinds["long run"] += options.is_long
-        self.kinds["changing sets"] += options.change_every_ms > 0
-        self.kinds.update({f"with {behaviour}" for _, behaviour in options.byzantine})
+        if result.payment_ms is not None:
+            self.payments.append((result.payment_ms, result.seed))
+        self.kinds.update(features(expand(result.seed)))
 
     def summary(self, elapsed_s: float) -> dict[str, object]:
         """Return the statistics in a form that can be written as JSON."""
-        healed = sorted(self.healed) or [(0, self.seeds.start)]
         return {
             "first_seed": self.seeds.start,
             "failed": self.failed,
             "elapsed_s": round(elapsed_s, 1),
             "seeds_per_second": round(self.totals["seeds"] / max(elapsed_s, 0.001), 2),
             **self.totals,
-            "healing_ms": {
-                "p50": healed[len(healed) // 2][0],
-                "p99": healed[len(healed) * 99 // 100][0],
-                "worst": healed[-1][0],
-                "worst_seed": healed[-1][1],
-            },
+            "healing_ms": self._percentiles(self.healed),
+            "payment_ms": self._percentiles(self.payments),
             "faults": dict(self.faults.most_common()),
             "kinds_of_seeds": dict(self.kinds.most_common()),
             "coverage": dict(sorted(self.coverage.items())),
+        }
+
+    def _percentiles(self, times_and_seeds: list[tuple[int, int]]) -> dict[str, int]:
+        ordered = sorted(times_and_seeds) or [(0, self.seeds.start)]
+        return {
+            "p50": ordered[len(ordered) // 2][0],
+            "p99": ordered[len(ordered) * 99 // 100][0],
+            "worst": ordered[-1][0],
+            "worst_seed": ordered[-1][1],
         }
 
 
@@ -115,10 +118,12 @@ def main() -> int:
     parser.add_argument("--out", type=Path, help="also keep the current summary in this file")
     arguments = parser.parse_args()
     if arguments.seed is not None:
+        if not arguments.trace:
+            logging.disable()
         result = run(expand(arguments.seed), print if arguments.trace else None)
         print(result if result.invariant is None else explain(result))
         return 0 if result.invariant is None else 1
-    with ProcessPoolExecutor(arguments.jobs, initializer=reduce_garbage_collection) as pool:
+    with ProcessPoolExecutor(arguments.jobs, initializer=prepare_worker) as pool:
         if arguments.mutants:
             return print_mutants(pool)
         first, _, last = arguments.seeds.partition("..")

@@ -1,6 +1,6 @@
-"""Byzantine validators that run the real consensus engine, and the registry of all actors.
+"""Byzantine validators that run a real node, and the registry of all actors.
 
-The actors here tamper with the messages that a correct engine sends. Those in
+The actors here tamper with the messages that a correct node sends. Those in
 :mod:`tests.simulation.puppets` are scripted instead. Slow or crashed validators need no
 actor, because faults on honest nodes cover those cases.
 """
@@ -8,9 +8,8 @@ actor, because faults on honest nodes cover those cases.
 from collections import Counter
 from collections.abc import Callable
 from enum import Enum
-from functools import partial
 from random import Random
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
 from msgspec import Struct
@@ -30,32 +29,54 @@ from p2p.messages import (
     TransactionBatch,
     Transactions,
 )
-from tests.simulation.process import Node
+from tests.simulation.machine import Machine
 from tests.simulation.puppets import Equivocator, Flooder, Forger, Puppet
+from tests.simulation.twins import Twins
+from tests.testbed.faulty import Faulty, answer_emptily, delay, drip, withhold
+from tests.testbed.links import Sent
 
-if TYPE_CHECKING:
-    from tests.simulation.world import World
 
+class NodeActor:
+    """Base class of the actors that run a real node and filter its outgoing messages."""
 
-class EngineActor:
-    """Base class of the actors that run the real engine and filter its outgoing messages."""
-
-    def __init__(self, world: World, index: int) -> None:
-        self.world = world
-        self.random: Random = world.random
-        self.node: Node = world.create_node(index)
-        self.node.filter = self.filter
-        self.on_packet = self.node.on_packet
+    def __init__(self, machine: Machine) -> None:
+        self.world = machine.world
+        self.random: Random = machine.world.random
+        self.machine = machine
+        machine.filter = self.filter
 
     def start(self) -> None:
-        self.world.boot(self.node)
+        self.machine.boot()
 
-    def filter(self, target: int, message: Message) -> Message | None:
-        """Return the message to send in place of ``message``, or None to drop it."""
+    def filter(self, target: int, message: Message) -> Message | Sent | None:
+        """Return what to send in place of ``message``, or None to drop it."""
         return message
 
 
-class Withholder(EngineActor):
+class Laggard(NodeActor):
+    """Has lasting habits, which differ between one victim and the other nodes."""
+
+    def __init__(self, machine: Machine) -> None:
+        super().__init__(machine)
+        self.faulty = Faulty()
+
+    def choose_habits(self, victim: Machine) -> None:
+        """Withhold, delay, drip or empty some kinds of message."""
+        others = [machine for machine in self.world.machines if machine is not victim]
+        for kind in (TransactionBatch, Proposal, Vote, Response, CertificateMessage):
+            for targets, chance in (([victim], 0.5), (others, 0.3)):
+                if self.random.random() < chance:
+                    period_s = 10 ** self.random.uniform(-2, 0)
+                    habits = [withhold, withhold, delay(period_s)]
+                    habits += [drip(period_s / 10)] if kind is TransactionBatch else []
+                    habits += [answer_emptily] if kind is Response else []
+                    self.faulty.add(self.random.choice(habits), kind, to=targets)
+
+    def filter(self, target: int, message: Message) -> Sent:
+        return self.faulty.apply(self.world.machines[target], message)
+
+
+class Withholder(NodeActor):
     """Randomly drops proposals, votes, certificates, gossip and block responses."""
 
     def filter(self, target: int, message: Message) -> Message | None:
@@ -72,30 +93,26 @@ class Withholder(EngineActor):
         return None
 
 
-class Abstainer(EngineActor):
+class Abstainer(NodeActor):
     """Withholds its votes of one kind while ``withheld`` is set, and is otherwise honest."""
 
-    def __init__(self, world: World, index: int) -> None:
-        super().__init__(world, index)
+    def __init__(self, machine: Machine) -> None:
+        super().__init__(machine)
         self.withheld: VoteKind | None = None
-        self.on_packet = self._receive
+        # With the others' votes, the engine would relay certificates that contain its own vote.
+        machine.ignores = self._is_withheld
 
     def filter(self, target: int, message: Message) -> Message | None:
         return None if self._is_withheld(message) else message
 
-    def _receive(self, source: int, packet: bytes) -> None:
-        # With the others' votes, the engine would relay certificates that contain its own vote.
-        if not self._is_withheld(self.world.net.decode_packet(packet)):
-            self.node.on_packet(source, packet)
-
-    def _is_withheld(self, message: Message | None) -> bool:
+    def _is_withheld(self, message: Message) -> bool:
         return isinstance(message, Vote) and message.kind is self.withheld
 
 
-class Liar(EngineActor):
+class Liar(NodeActor):
     """Corrupts some outgoing messages, by changing either one field or a few raw bytes."""
 
-    def filter(self, target: int, message: Message) -> Message | None:
+    def filter(self, target: int, message: Message) -> Message | Sent:
         if self.random.random() < 0.6:
             return message
         self.world.count("distorted message")
@@ -103,13 +120,12 @@ class Liar(EngineActor):
             data = bytearray(encode(message))
             for _ in range(self.random.randint(1, 3)):
                 data[self.random.randrange(len(data))] = self.random.randrange(256)
-            self.world.net.send_packet(self.node.index, target, bytes(data))
-            return None
+            return [(0, bytes(data))]
         distorted: Message = distort(message, self.random)
         return distorted
 
 
-class FalseServer(EngineActor):
+class FalseServer(NodeActor):
     """Votes correctly, but corrupts or drops its responses to block and transaction requests.
 
     It also sends pages of the chain that are well-formed but invented, and have no certificate.
@@ -138,14 +154,14 @@ class Tactic(NamedTuple):
     """Time from the start of the attack until the validator stops voting."""
 
 
-class Staller(EngineActor):
+class Staller(NodeActor):
     """Sends only true data, but late, in small pages, or without the certificate that proves it.
 
     It votes until it attacks, so that the chain can leave an honest validator behind.
     """
 
-    def __init__(self, world: World, index: int) -> None:
-        super().__init__(world, index)
+    def __init__(self, machine: Machine) -> None:
+        super().__init__(machine)
         choice = self.random.choice
         just_in_time_ms = REQUEST_TIMEOUT_MS - 1_000
         self.tactic = Tactic(
@@ -155,15 +171,16 @@ class Staller(EngineActor):
             voting_ms=self.random.randint(0, 4_000),
         )
         self.is_voting = True
-        self.on_packet = self._receive
+        # With the others' votes, the engine would relay certificates that contain its own vote.
+        machine.ignores = lambda message: not self.is_voting and isinstance(message, Vote)
         self._uncertified: Counter[int] = Counter()
         """Number of blocks sent to each peer since the last certificate."""
 
     def attack(self) -> None:
         """Stop voting after the tactic's delay."""
-        self.world.timeline.after(self.tactic.voting_ms, setattr, self, "is_voting", False)
+        self.world.after(self.tactic.voting_ms, setattr, self, "is_voting", False)
 
-    def filter(self, target: int, message: Message) -> Message | None:
+    def filter(self, target: int, message: Message) -> Message | Sent | None:
         if isinstance(message, Proposal | Vote) and not self.is_voting:
             return None
         if not isinstance(message, Response):
@@ -171,14 +188,7 @@ class Staller(EngineActor):
         if isinstance(message, ChainResponse) and message.blocks:
             self.world.count("stalled page")
             message = self._cut_page(target, message)
-        send = self.world.net.send
-        self.world.timeline.after(self.tactic.delay_ms, send, self.node.index, target, message)
-        return None
-
-    def _receive(self, source: int, packet: bytes) -> None:
-        # With the others' votes, the engine would relay certificates that contain its own vote.
-        if self.is_voting or not isinstance(self.world.net.decode_packet(packet), Vote):
-            self.node.on_packet(source, packet)
+        return [(self.tactic.delay_ms / 1000, message)]
 
     def _cut_page(self, target: int, page: ChainResponse) -> ChainResponse:
         blocks = page.blocks[: self.tactic.page_blocks]
@@ -186,62 +196,19 @@ class Staller(EngineActor):
         if self._uncertified[target] < self.tactic.uncertified_blocks:
             return replace(page, blocks=blocks, certificate=None)
         del self._uncertified[target]
-        assert self.node.process is not None
-        height = _decode_block(blocks[-1]).header.height
-        certificate = self.node.process.components.chain.certificate(height)
+        height = decode_block(blocks[-1]).header.height
+        certificate = self.machine.node.chain.certificate(height)
         return replace(page, blocks=blocks, certificate=certificate)
 
 
-class Twins:
-    """Two honest engines that share a key but have separate disks.
+Actor = NodeActor | Twins | Puppet
 
-    In each view, each peer is connected to one twin, to both, or to neither. This produces
-    equivocation without a scripted attack (Bano et al., "Twins: BFT Systems Made Robust", OPODIS
-    2021).
-    """
-
-    def __init__(self, world: World, index: int) -> None:
-        self.world = world
-        self._masks: dict[tuple[int, int, int], int] = {}
-        self._nodes = [world.create_node(index), world.create_node(index)]
-        for bit, node in enumerate(self._nodes):
-            node.filter = partial(self._filter, 1 << bit)
-
-    def start(self) -> None:
-        for node in self._nodes:
-            self.world.boot(node)
-
-    def on_packet(self, source: int, packet: bytes) -> None:
-        message = self.world.net.decode_packet(packet)
-        if message is None:
-            return
-        mask = self._mask(source, message)
-        for bit, node in enumerate(self._nodes):
-            if mask >> bit & 1:
-                node.on_packet(source, packet)
-
-    def _filter(self, bit: int, target: int, message: Message) -> Message | None:
-        return message if self._mask(target, message) & bit else None
-
-    def _mask(self, peer: int, message: Message) -> int:
-        """Return the twins that are connected to a peer for this message, as one bit per twin."""
-        view: int | None = getattr(message, "view", None)
-        if view is None:
-            view = self.world.timeline.now_ms // 1_000
-        key = (peer, getattr(message, "epoch", 0), view)
-        if key not in self._masks:
-            self._masks[key] = self.world.random.choice((1, 1, 2, 2, 3, 0))
-            self.world.count("twin mask")
-        return self._masks[key]
-
-
-Actor = EngineActor | Twins | Puppet
-
-ACTORS: Final[dict[str, Callable[[World, int], Actor]]] = {
+ACTORS: Final[dict[str, Callable[[Machine], Actor]]] = {
     "equivocator": Equivocator,
     "twins": Twins,
     "withholder": Withholder,
     "abstainer": Abstainer,
+    "laggard": Laggard,
     "liar": Liar,
     "false server": FalseServer,
     "staller": Staller,
@@ -252,12 +219,12 @@ ACTORS: Final[dict[str, Callable[[World, int], Actor]]] = {
 
 # --- Corrupting messages --------------------------------------------------------------------------
 
-_decode_block = msgspec.msgpack.Decoder(Block).decode
+decode_block = msgspec.msgpack.Decoder(Block).decode
 
 
 def invent_page(response: ChainResponse) -> ChainResponse:
     """Return a page without a certificate, whose only block is well-formed but not in the chain."""
-    block = _decode_block(response.blocks[0])
+    block = decode_block(response.blocks[0])
     header = replace(block.header, time_ms=block.header.time_ms + 1)
     return replace(response, blocks=(encode(replace(block, header=header)),), certificate=None)
 
@@ -284,6 +251,6 @@ def distort(value: Any, random: Random) -> Any:
 def distort_bytes(data: bytes, random: Random) -> bytes:
     """Corrupt bytes: distort them as a block if they encode one, and otherwise at random."""
     try:
-        return encode(distort(_decode_block(data), random))
+        return encode(distort(decode_block(data), random))
     except msgspec.MsgspecError:
         return random.choice((random.randbytes(len(data)), data[:-1], data[64:] + data[:64]))

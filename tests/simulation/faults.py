@@ -10,13 +10,14 @@ from typing import Final
 
 from ledger.validators import RoundNumber
 from ledger.values import Epoch, View
-from storage.schema import QUARANTINE_KEY, SIGN_FLOOR_KEY, decode_round
-from tests.simulation.hardware import Image
+from storage.schema import SIGN_FLOOR_KEY, decode_round
+from tests.simulation.disk import Image
 from tests.simulation.leaders import FaultyLeader
+from tests.simulation.machine import Machine
 from tests.simulation.options import has_quorum_without
-from tests.simulation.process import Node
 from tests.simulation.workload import Governance
 from tests.simulation.world import World
+from tests.testbed.loop import JOB_S_MAX
 
 DOWN_MS: Final = (10, 200, 3_000, 12_000)
 """Upper bounds for the downtime of a crashed node. Each crash picks one bound at random."""
@@ -64,9 +65,13 @@ class Faults:
         ):
             if every_ms:
                 self._repeat(every_ms, inject)
-        for node in self.world.nodes.values():
-            node.validation_ms = options.validation_ms
-            self._set_clock(node)
+        for machine in self.world.honest.values():
+            machine.validation_ms = options.validation_ms
+            self._set_clock(machine, options.clock_skew_ms)
+        if options.slow_link_mbit:
+            machine = self._random_machine()
+            link = self._random.choice((machine.uplink, machine.downlink))
+            link.bits_per_s = options.slow_link_mbit * 1e6
         for name, fault in options.faulty_leaders:
             index = self.world.names[name]
             self._faulty_leaders[index] = FaultyLeader(self.world, index, fault)
@@ -77,33 +82,32 @@ class Faults:
         world = self.world
         # Move the clocks to the latest time that a block may have, or no new block would be valid.
         world.clock_ms = self._latest_clock_ms
-        for node in world.nodes.values():
-            if node.disk.damaged:
-                self.world.replace_disk(node)
+        for machine in world.honest.values():
+            if machine.disk.damaged:
+                machine.replace_disk()
         outside = self._choose_outside() if self._options.outside_core else []
-        self.core = tuple(index for index in world.nodes if index not in outside)
+        self.core = tuple(index for index in world.honest if index not in outside)
         connected = [index for index in world.node_indexes if index not in outside]
         for index, faulty_leader in self._faulty_leaders.items():
             if index in self.core:
                 faulty_leader.recover()
-        world.reconnect_all()
-        world.net.heal(connected, self._options.delta_ms)
+        world.bed.mend()
+        world.edge.heal(connected, self._options.delta_ms)
         for index in outside:
             if index in self._faulty_leaders:
                 world.count("faulty leader after healing")
             else:
-                self._disable_permanently(world.nodes[index])
+                self._disable_permanently(world.honest[index])
         for index in self.core:
-            node = world.nodes[index]
-            node.disk.sync_ms = 0
-            node.disk.sync_fails = False
-            node.execution_ms = min(node.execution_ms, HEALED_EXECUTION_MS)
-            node.validation_ms = min(node.validation_ms, HEALED_EXECUTION_MS)
-            node.clock_offset_ms = self._random.randint(-HEALED_CLOCK_MS, HEALED_CLOCK_MS)
-            if node.process is not None:
-                node.process.crash_after = None
-            world.boot(node)
-        world.timeline.record(f"healed: core {self.core}, outside {outside}")
+            machine = world.honest[index]
+            machine.hardware.job_s_max = JOB_S_MAX
+            machine.disk.fails_next_write = False
+            machine.execution_ms = min(machine.execution_ms, HEALED_EXECUTION_MS)
+            machine.validation_ms = min(machine.validation_ms, HEALED_EXECUTION_MS)
+            self._set_clock(machine, HEALED_CLOCK_MS)
+            machine.crash_after = None
+            machine.boot()
+        world.record(f"healed: core {self.core}, outside {outside}")
 
     def _choose_outside(self) -> list[int]:
         """Choose as many honest validators as the quorum of every possible set can do without."""
@@ -111,7 +115,7 @@ class Faults:
         names = list(world.names)
         sets = self._governance.possible_sets()
         failed = {names[index] for index in world.byzantine}
-        honest = [index for index in world.nodes if index < len(names)]
+        honest = [index for index in world.honest if index < len(names)]
         failed |= {names[index] for index in honest if self._is_unable_to_vote(index)}
         outside: list[int] = []
         for index in self._random.sample(honest, len(honest)):
@@ -124,26 +128,27 @@ class Faults:
 
     def _is_unable_to_vote(self, index: int) -> bool:
         """Return whether a node is in quarantine, or the network has not passed its sign floor."""
-        node = self.world.nodes[index]
-        floor = node.disk.live.get(SIGN_FLOOR_KEY)
+        machine = self.world.honest[index]
+        floor = machine.read(SIGN_FLOOR_KEY)
         rounds = [
-            RoundNumber(p.replica.epoch, p.replica.view) for p in self.world.running().values()
+            RoundNumber(node.replica.epoch, node.replica.view)
+            for node in self.world.running().values()
         ]
         highest = max(rounds, default=RoundNumber(Epoch(0), View(0)))
-        return is_quarantined(node) or (floor is not None and decode_round(floor) >= highest)
+        return machine.is_quarantined or (floor is not None and decode_round(floor) >= highest)
 
-    def _disable_permanently(self, node: Node) -> None:
+    def _disable_permanently(self, machine: Machine) -> None:
         if self._random.random() < 0.5:
-            self.world.crash(node, "permanently")
+            machine.kill("permanently")
         else:
-            self.world.net.isolate(node.index)
+            self.world.edge.isolate(machine.index)
             self.world.count("isolated permanently")
 
     # --- Individual faults ------------------------------------------------------------------------
 
     def _schedule(self, delay_ms: int, action: Callable[..., None], *arguments: object) -> None:
         """Schedule an action that is skipped if the network has healed by then."""
-        self.world.timeline.after(delay_ms, lambda: None if self.is_stopped else action(*arguments))
+        self.world.after(delay_ms, lambda: None if self.is_stopped else action(*arguments))
 
     def _repeat(self, every_ms: int, inject: Callable[[], None]) -> None:
         def recur() -> None:
@@ -152,14 +157,14 @@ class Faults:
 
         self._schedule(self._random.randint(every_ms // 4, 2 * every_ms), recur)
 
-    def _random_node(self) -> Node:
-        return self.world.nodes[self._random.choice(tuple(self.world.nodes))]
+    def _random_machine(self) -> Machine:
+        return self.world.honest[self._random.choice(tuple(self.world.honest))]
 
     def _partition(self) -> None:
         world = self.world
         random = self._random
-        world.reconnect_all()
-        pairs = tuple(world.net.links)
+        world.bed.mend()
+        pairs = tuple(world.edge.routes)
         shape = random.choice(("none", "split", "one-way", "isolate", "isolate one-way"))
         side = {index for index in world.node_indexes if random.random() < 0.5}
         isolated = random.choice(world.node_indexes)
@@ -171,8 +176,8 @@ class Faults:
             "isolate one-way": lambda pair: pair[0] == isolated,
         }[shape]
         chosen = {pair for pair in pairs if is_cut(pair)}
-        world.net.cut(chosen)
-        world.timeline.record(f"partition: {shape} {sorted(chosen)}")
+        world.edge.cut(chosen)
+        world.record(f"partition: {shape} {sorted(chosen)}")
         world.count(f"partition: {shape}")
         if shape in ("split", "isolate") and random.random() < 0.5:
             world.count("disconnection")
@@ -180,60 +185,59 @@ class Faults:
                 world.set_connected(*pair, connected=False)
 
     def _clog(self) -> None:
-        net = self.world.net
-        for pair in self._random.sample(tuple(net.links), self._random.randint(1, 4)):
-            if not net.links[pair].is_clogged:
-                net.clog(pair)
-                self._schedule(self._random.randint(100, 4_000), net.unclog, pair)
+        routes = list(self.world.edge.routes.values())
+        for route in self._random.sample(routes, self._random.randint(1, 4)):
+            route.clogged_until_s = self.world.bed.now_s + self._random.uniform(0.1, 4)
+            self.world.count("clogged route")
 
     def _crash(self) -> None:
-        nodes = [self._random_node()]
+        machines = [self._random_machine()]
         if self._options.crash_all and self._random.random() < 0.25:
-            nodes = list(self.world.nodes.values())
+            machines = list(self.world.honest.values())
             self.world.count("crash of all nodes")
         down_ms = self._random.randint(1, self._random.choice(DOWN_MS))
-        for node in nodes:
-            if node.process is not None and node.is_up and self._random.random() < 0.7:
-                node.process.crash_after = self._random.randint(1, 8)
-                self._schedule(1_000, self._crash_now, node, node.process)
+        for machine in machines:
+            if machine.is_up and self._random.random() < 0.7:
+                machine.crash_after = self._random.randint(1, 8)
+                self._schedule(1_000, self._crash_now, machine, machine.process)
             else:
-                self.world.crash(node, "between events")
-            self._schedule(1_000 + down_ms + self._random.randint(0, 50), self.world.boot, node)
+                machine.kill("between events")
+            self._schedule(1_000 + down_ms + self._random.randint(0, 50), machine.boot)
 
-    def _crash_now(self, node: Node, process: object) -> None:
+    def _crash_now(self, machine: Machine, process: object) -> None:
         """Crash a process that has not yet produced enough effects to reach its planned crash."""
-        if node.process is process:
-            self.world.crash(node, "between events")
+        if machine.process is process:
+            machine.kill("between events")
 
     def _lose_disk(self) -> None:
-        node = self.world.nodes[self.world.names[self._options.disk_loss]]
-        if self._old_image is None or (self._has_lost_disk and is_quarantined(node)):
-            self._old_image = dict(node.disk.durable)
+        machine = self.world.honest[self.world.names[self._options.disk_loss]]
+        if self._old_image is None or (self._has_lost_disk and machine.is_quarantined):
+            self._old_image = machine.image()
             return
-        self.world.crash(node, "and loses its disk")
+        machine.kill("and loses its disk")
         if self._random.random() < 0.5:
             self.world.count("disk wiped")
-            self.world.restore_disk(node, {})
+            machine.lose_disk()
         else:
             self.world.count("old disk image restored")
-            self.world.restore_disk(node, self._old_image)
+            machine.lose_disk(self._old_image)
         self._has_lost_disk = True
-        self._schedule(self._random.randint(1, 2_000), self.world.boot, node)
+        self._schedule(self._random.randint(1, 2_000), machine.boot)
 
     def _damage_disk(self) -> None:
         """Corrupt an old record. The node stops when it reads that record."""
-        node = self.world.nodes[self.world.names[self._options.disk_loss]]
-        if self._has_lost_disk and is_quarantined(node):
+        machine = self.world.honest[self.world.names[self._options.disk_loss]]
+        if self._has_lost_disk and machine.is_quarantined:
             return
-        node.disk.damage()
+        machine.disk.damaged.add(self._random.choice(list(machine.image())))
         self._has_lost_disk = True
         self.world.count("bit flipped in an old record")
-        self._schedule(self._random.randint(500, 3_000), self._repair, node)
+        self._schedule(self._random.randint(500, 3_000), self._repair, machine)
 
-    def _repair(self, node: Node) -> None:
+    def _repair(self, machine: Machine) -> None:
         """Replace a node's disk if it is still corrupt, as an operator would."""
-        if node.disk.damaged:
-            self.world.replace_disk(node)
+        if machine.disk.damaged:
+            machine.replace_disk()
 
     def _stop_chamber(self) -> None:
         """Stop all nodes of one chamber. The chain halts until they return."""
@@ -241,36 +245,37 @@ class Faults:
         world.count("chamber stopped")
         down_ms = self._random.choice((2_000, 10_000, 60_000))
         for name, index in world.names.items():
-            if name[0] == self._options.chamber_stops and (node := world.nodes.get(index)):
-                world.crash(node, "with its chamber")
-                self._schedule(down_ms + self._random.randint(0, 50), self.world.boot, node)
+            if name[0] == self._options.chamber_stops and (machine := world.honest.get(index)):
+                machine.kill("with its chamber")
+                self._schedule(down_ms + self._random.randint(0, 50), machine.boot)
 
     def _slow_disk(self) -> None:
-        self._random_node().disk.sync_ms = self._random.randint(0, self._options.disk_slow_ms)
+        longest_ms = self._random.randint(1, self._options.disk_slow_ms)
+        self._random_machine().hardware.job_s_max = longest_ms / 1000
         self.world.count("disk slow")
 
     def _fail_next_sync(self) -> None:
-        node = self._random_node()
-        if node.is_up:
-            node.disk.sync_fails = True
-            self.world.timeline.after(
-                self._random.randint(500, 3_000), self._restart_after_sync_error, node
+        machine = self._random_machine()
+        if machine.is_up:
+            machine.disk.fails_next_write = True
+            self.world.after(
+                self._random.randint(500, 3_000), self._restart_after_sync_error, machine
             )
 
-    def _restart_after_sync_error(self, node: Node) -> None:
-        node.disk.sync_fails = False
+    def _restart_after_sync_error(self, machine: Machine) -> None:
+        machine.disk.fails_next_write = False
         if not self.is_stopped:
-            self.world.boot(node)
+            machine.boot()
 
     def _skew_clock(self) -> None:
-        self._set_clock(self._random_node())
+        self._set_clock(self._random_machine(), self._options.clock_skew_ms)
         self.world.count("clock jump")
 
     def _jump_an_hour(self) -> None:
         """Move the clock of one node, or the clocks of all nodes, by an hour."""
         jump_ms = self._random.choice((-HOUR_MS, HOUR_MS))
         if self._random.random() < 0.5:
-            self._random_node().clock_offset_ms = jump_ms
+            self._random_machine().hardware.clock_offset_s = jump_ms / 1000
             # Nodes with fast clocks may form a quorum with a Byzantine node and finalize blocks
             # with future timestamps.
             self._latest_clock_ms = max(self._latest_clock_ms, self.world.clock_ms + jump_ms)
@@ -280,15 +285,9 @@ class Faults:
             self._latest_clock_ms = max(self._latest_clock_ms, self.world.clock_ms)
             self.world.count("all clocks jump an hour")
 
-    def _set_clock(self, node: Node) -> None:
-        skew_ms = self._options.clock_skew_ms
-        node.clock_offset_ms = self._random.randint(-skew_ms, skew_ms)
+    def _set_clock(self, machine: Machine, skew_ms: int) -> None:
+        machine.hardware.clock_offset_s = self._random.randint(-skew_ms, skew_ms) / 1000
 
     def _slow_execution(self) -> None:
-        self._random_node().execution_ms = self._random.randint(0, self._options.execution_ms)
+        self._random_machine().execution_ms = self._random.randint(0, self._options.execution_ms)
         self.world.count("execution slow")
-
-
-def is_quarantined(node: Node) -> bool:
-    """Return whether a node is in quarantine, or would be when it starts."""
-    return QUARANTINE_KEY in node.disk.live

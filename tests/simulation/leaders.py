@@ -1,7 +1,7 @@
 """Lasting faults that make one validator a bad leader although it stays connected.
 
 A crashed validator is cheap, because the others do not wait for it. The validators here are up and
-send messages, but their views fail or take long. They run the real engine and sign nothing that an
+send messages, but their views fail or take long. They run a real node and sign nothing that an
 honest validator would not sign, so the checker holds them to all its invariants.
 """
 
@@ -10,10 +10,11 @@ from typing import Final
 
 from consensus.messages import Proposal
 from p2p.messages import BlockResponse, Message, TransactionBatch, Transactions
-from tests.simulation.process import PAUSE_PERIOD_MS
+from tests.simulation.workload import Workload
 from tests.simulation.world import World
+from tests.testbed.links import Sent
 
-SLOW_RUNNING_MS: Final = PAUSE_PERIOD_MS // 20
+SLOW_RUNNING_S: Final = 0.05
 """A slow validator runs 5% of the time."""
 
 DISTANCE_MS: Final = 250
@@ -39,7 +40,7 @@ class FaultyLeader:
 
     def __init__(self, world: World, index: int, fault: str) -> None:
         self._world = world
-        self._node = world.nodes[index]
+        self._machine = world.honest[index]
         self._has_recovered = False
         world.count(f"faulty leader: {fault}")
         inject: dict[str, Callable[[], None]] = {
@@ -60,56 +61,52 @@ class FaultyLeader:
     def recover(self) -> None:
         """End the fault."""
         self._has_recovered = True
-        node = self._node
-        node.running_ms = PAUSE_PERIOD_MS
-        node.execution_ms = 0
-        node.clock_offset_ms = 0
-        node.filter = None
+        machine = self._machine
+        machine.hardware.running_s = 1.0
+        machine.execution_ms = 0
+        machine.filter = None
+        self._set_clock(0)
         if self._fault == "distant":
             self._add_distance(-DISTANCE_MS)
 
     def _pause(self) -> None:
-        self._node.running_ms = SLOW_RUNNING_MS
+        self._machine.hardware.running_s = SLOW_RUNNING_S
 
     def _add_distance(self, delay_ms: int) -> None:
-        for pair, link in self._world.net.links.items():
-            if self._node.index in pair:
-                link.delay_min_ms += delay_ms
+        for pair, route in self._world.edge.routes.items():
+            if self._machine.index in pair:
+                route.delay_min_ms += delay_ms
 
     def _slow_execution(self) -> None:
-        self._node.execution_ms = LAGGING_EXECUTION_MS
+        self._machine.execution_ms = LAGGING_EXECUTION_MS
 
     def _set_clock(self, offset_ms: int) -> None:
-        self._node.clock_offset_ms = offset_ms
+        self._machine.hardware.clock_offset_s = offset_ms / 1000
 
     def _promise_private_transactions(self) -> None:
         """Propose transactions that the node neither gossips nor serves."""
         withheld = TransactionBatch | Transactions | BlockResponse
-        self._node.filter = lambda _, message: None if isinstance(message, withheld) else message
+        self._machine.filter = lambda _, message: None if isinstance(message, withheld) else message
         self._add_private_transaction()
 
     def _add_private_transaction(self) -> None:
         if self._has_recovered:
             return
         world = self._world
-        process = self._node.process
-        if process is not None:
-            wire = world.universe.transfer(world.random, world.wall_ms())
-            process.guarded(process.add_transactions, (wire,), False)
-        world.timeline.after(PRIVATE_TRANSACTION_EVERY_MS, self._add_private_transaction)
+        Workload(world).submit(self._machine.index)
+        world.after(PRIVATE_TRANSACTION_EVERY_MS, self._add_private_transaction)
 
-    def _filter_proposals(self, send: Callable[[int, Proposal], Proposal | None]) -> None:
-        def apply(target: int, message: Message) -> Message | None:
+    def _filter_proposals(self, send: Callable[[int, Proposal], Proposal | Sent | None]) -> None:
+        def apply(target: int, message: Message) -> Message | Sent | None:
             return send(target, message) if isinstance(message, Proposal) else message
 
-        self._node.filter = apply
+        self._machine.filter = apply
 
-    def _send_late(self, target: int, proposal: Proposal) -> None:
-        world = self._world
-        world.timeline.after(LATE_PROPOSAL_MS, world.net.send, self._node.index, target, proposal)
+    def _send_late(self, target: int, proposal: Proposal) -> Sent:
+        return [(LATE_PROPOSAL_MS / 1000, proposal)]
 
     def _send_to_one_node(self, target: int, proposal: Proposal) -> Proposal | None:
-        recipient = (self._node.index + 1) % len(self._world.node_indexes)
+        recipient = (self._machine.index + 1) % len(self._world.node_indexes)
         return proposal if target == recipient else None
 
     def _send_in_every_second_turn(self, target: int, proposal: Proposal) -> Proposal | None:

@@ -19,7 +19,7 @@ fetch that waits longer for a peer is detected."""
 
 def execution_lag(world: World) -> int:
     """Return how far the running nodes' highest certified blocks are ahead of execution."""
-    tips = [world.checker.headers[process.replica.tip] for process in world.running().values()]
+    tips = [world.checker.headers[node.replica.tip] for node in world.running().values()]
     return max((tip.height - tip.executed_height for tip in tips), default=0)
 
 
@@ -33,23 +33,18 @@ def time_gaps_ms(world: World) -> int:
 
 def require_progress(world: World, workload: Workload, core: tuple[int, ...]) -> None:
     """LIVE: a new transaction becomes final on all core nodes."""
-    world.timeline.wait(world.random.randint(0, 1_000))
+    world.wait(world.random.randint(0, 1_000))
     # Behind a gateway, the last observer has the longest way to the leaders.
     entry = core[-1] if world.options.gateway else world.random.choice(core)
     transaction_id = workload.submit(entry)
 
     def lagging_nodes() -> Iterator[int]:
-        running = world.running()
-        return (
-            i
-            for i in core
-            if i not in running or not running[i].components.has_executed(transaction_id)
-        )
+        return (index for index in core if not world.honest[index].has_executed(transaction_id))
 
     def is_final_everywhere() -> bool:
         return transaction_id in world.checker.acknowledged and next(lagging_nodes(), None) is None
 
-    if not world.timeline.wait(LIVENESS_MS + time_gaps_ms(world), is_final_everywhere):
+    if not world.wait(LIVENESS_MS + time_gaps_ms(world), is_final_everywhere):
         states = "; ".join(describe_node(world, index) for index in core)
         raise Violation(
             "LIVE", f"core nodes {list(lagging_nodes())} lack the new transaction: {states}"
@@ -62,26 +57,26 @@ def require_height(
     """Require that some nodes execute a height in time, or else report this invariant."""
 
     def lagging_nodes() -> list[int]:
-        return [index for index in nodes if world.nodes[index].durable_height < height]
+        return [index for index in nodes if world.honest[index].durable_height < height]
 
-    if not world.timeline.wait(limit_ms, lambda: not lagging_nodes()):
+    if not world.wait(limit_ms, lambda: not lagging_nodes()):
         states = "; ".join(describe_node(world, index) for index in lagging_nodes())
         raise Violation(invariant, f"height {height} not reached in {limit_ms} ms: {states}")
 
 
 def require_newcomer_catches_up(world: World, peer: int) -> None:
     """JOIN: a new node gets all the blocks that its only peer has."""
-    height = world.nodes[peer].durable_height
+    height = world.honest[peer].durable_height
     require_height(world, [world.add_observer(peer)], "JOIN", height, LIVENESS_MS)
     world.coverage["newcomer caught up"] += 1
 
 
 def describe_node(world: World, index: int) -> str:
     """Describe a node's consensus state, for the message of a violation."""
-    process = world.nodes[index].process
-    if process is None or not process.is_alive:
+    machine = world.honest[index]
+    if not machine.is_up:
         return f"{index} is down"
-    status = process.replica.status()
+    status = machine.node.replica.status()
     return (
         f"{index} in view {status.view}, final {status.finalized_height} of view"
         f" {status.final_block_view}, certified {status.decided_view}, executed"

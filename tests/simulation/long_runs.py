@@ -86,8 +86,8 @@ class LongRun:
         for index in self._shuffled_candidates():
             if index in world.validator_indexes() and self._has_quorum(present - {index}):
                 present.remove(index)
-                stopped.append(world.nodes[index])
-                world.crash(world.nodes[index], "while votes are withheld")
+                stopped.append(world.honest[index])
+                world.honest[index].kill("while votes are withheld")
         kind = self._random.choice((VoteKind.FINALIZE, VoteKind.FINALIZE, *VoteKind))
         if not self._has_quorum(present - set(world.actors)):
             world.coverage["needed votes withheld"] += 1
@@ -100,7 +100,7 @@ class LongRun:
         if kind is VoteKind.FINALIZE:
             self._grow_unfinalized_run()
         else:
-            world.timeline.wait(self._random.randint(2_000, 20_000))
+            world.wait(self._random.randint(2_000, 20_000))
         if execution_lag(world) > 2 * EXECUTION_LAG_MAX:
             world.coverage["long run of unfinalized blocks"] += 1
         if self._random.random() < 0.5:
@@ -108,8 +108,8 @@ class LongRun:
             withhold(None)
             self._grow_chain(1)
             withhold(kind)
-        for node in stopped:
-            world.boot(node)
+        for machine in stopped:
+            machine.boot()
         self._require_following()
         withhold(None)
 
@@ -126,7 +126,7 @@ class LongRun:
                 tip.height > last_height or time_gap_ms(tip.height - tip.executed_height) > gap_ms
             )
 
-        world.timeline.wait(WITHHOLDING_MS_MAX, is_long_enough)
+        world.wait(WITHHOLDING_MS_MAX, is_long_enough)
 
     def _keep_a_node_away(self) -> None:
         """Stop or disconnect a node while the chain grows, and then let it catch up."""
@@ -136,33 +136,35 @@ class LongRun:
         if not spare:
             return
         is_gateway_away = self._gateway in spare and self._random.random() < 0.5
-        node = world.nodes[world.names[world.options.gateway] if is_gateway_away else spare[0]]
-        cut_before = {pair for pair, link in world.net.links.items() if link.is_cut}
+        machine = world.honest[world.names[world.options.gateway] if is_gateway_away else spare[0]]
+        cut_before = {pair for pair, route in world.edge.routes.items() if route.is_cut}
         if self._random.random() < 0.5:
-            world.crash(node, "for a long absence")
+            machine.kill("for a long absence")
         else:
-            world.net.isolate(node.index)
-            for peer in world.peers_of[node.index]:
-                world.set_connected(node.index, peer, connected=False)
+            world.edge.isolate(machine.index)
+            for peer in world.peers_of[machine.index]:
+                world.set_connected(machine.index, peer, connected=False)
         for _ in range(self._random.choice((0, 0, 1, 2))):
-            world.timeline.after(self._random.randint(0, 8_000), self._end_epoch)
+            world.after(self._random.randint(0, 8_000), self._end_epoch)
         if self._grow_chain(self._random.randint(*ABSENCE_BLOCKS)):
             world.coverage["absence beyond the limits"] += 1
-        node.execution_ms = self._random.randint(*RETURNING_EXECUTION_MS)
-        world.net.cut(cut_before)
-        world.reconnect_all()
-        world.boot(node)
+        machine.execution_ms = self._random.randint(*RETURNING_EXECUTION_MS)
+        world.edge.cut(cut_before)
+        world.bed.mend()
+        machine.boot()
         for _ in range(self._random.choice((0, 0, 1, 5))):
-            height = node.durable_height + self._random.randint(1, 20)
-            require_height(world, [node.index], "FOLLOW", height, LIVENESS_MS + time_gaps_ms(world))
-            world.crash(node, "while catching up")
-            world.boot(node)
+            height = machine.durable_height + self._random.randint(1, 20)
+            require_height(
+                world, [machine.index], "FOLLOW", height, LIVENESS_MS + time_gaps_ms(world)
+            )
+            machine.kill("while catching up")
+            machine.boot()
         self._require_following()
 
     def _end_epoch(self) -> None:
         """Submit a change of the parameters, which starts an epoch with the same validators."""
         world = self._world
-        state = world.running()[self._traffic.index].components.state
+        state = world.running()[self._traffic.index].state
         size_bytes = state.parameters.transaction_bytes_max + 1
         change = SetParameters(replace(state.parameters, transaction_bytes_max=size_bytes))
         names = [member.name for member in state.validators.members]
@@ -176,7 +178,7 @@ class LongRun:
         """Wait for more final blocks. Return False if faulty validators keep them from coming."""
         world = self._world
         length = len(world.checker.chain) + block_count
-        return world.timeline.wait(2 * LIVENESS_MS, lambda: len(world.checker.chain) >= length)
+        return world.wait(2 * LIVENESS_MS, lambda: len(world.checker.chain) >= length)
 
     def _shuffled_candidates(self) -> list[int]:
         """Return the core nodes that the traffic does not need, in random order."""

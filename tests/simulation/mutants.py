@@ -16,8 +16,8 @@ from unittest.mock import patch
 
 import msgspec
 
-from consensus import engine, rules, views
-from consensus.blocks import BlockTree, KnownBlock
+from consensus import catchup, engine, rules, views
+from consensus.blocks import BlockTree, Gap, KnownBlock
 from consensus.catchup import CatchUp
 from consensus.engine import Engine
 from consensus.epochs import Replica
@@ -29,17 +29,20 @@ from ledger import block_rules
 from ledger.block import Block, Header, block_hash
 from ledger.validators import ValidatorSet, Value, VoteKind
 from ledger.values import ZERO_DIGEST, Digest, StrictDecoder, View
+from node import node
 from node.blocks import validation
 from node.blocks.validation import BlockValidator, payload_matches_header
-from node.sync import fetches
-from node.sync.fetches import BadResponse, ChainFetch, Fetch, FetchedBlock
-from p2p.messages import BLOCK_WIRE_BYTES_MAX, Response
+from node.sync import fetcher, fetches
+from node.sync.fetches import BadResponse, BlockFetch, ChainFetch, Fetch, FetchedBlock
+from p2p.messages import BLOCK_WIRE_BYTES_MAX, Response, TransactionBatch
 from storage.chain import ChainStore
-from tests.simulation import process, test_joiners
+from tests.simulation import test_joiners
 from tests.simulation import test_scenarios as scenarios
 from tests.simulation.checker import Violation
 from tests.simulation.options import Options, expand
 from tests.simulation.simulation import run
+from tests.testbed import test_stalls as stalls
+from tests.testbed.faulty import answer_emptily, withhold
 
 Replacement = tuple[object, str, object]
 """The arguments of ``patch.object``: a module or class, an attribute name, and the new value."""
@@ -193,12 +196,21 @@ def penalize_timeouts(self: Fetch, peer: PeerId, response: Response | None, now_
     return on_response(self, peer, response, now_ms)
 
 
+fetch = CatchUp.fetch
+
+
+def fetch_once_per_retry(self: CatchUp, gap: Gap, *rest: Any) -> None:
+    """A block is not requested again when it becomes certified."""
+    if gap.block_hash not in self._requested_blocks:
+        fetch(self, gap, *rest)
+
+
 # --- The list of mutants --------------------------------------------------------------------------
 
 
-def is_cheap(options: Options) -> bool:
-    """Return whether a run uses stub signatures, which are much faster."""
-    return not options.real_signatures
+def has_faults(options: Options) -> bool:
+    """Return whether a run has the faults of an ordinary run. A timed run has only mild ones."""
+    return not options.is_timed
 
 
 def has_actor(actor: str, options: Options) -> bool:
@@ -211,18 +223,11 @@ def changes_sets(options: Options) -> bool:
     return options.change_every_ms > 0 and options.safety_ms >= 6_000
 
 
-def forgery_scenario(rule: str) -> Callable[[], None]:
-    """Return the scenario in which a proposal breaks only this rule."""
-
-    def scenario() -> None:
-        scenarios.test_block_that_breaks_one_rule_gets_no_honest_vote(rule)
-
-    scenario.__name__ = f"block that breaks {rule}"
-    return scenario
-
-
 has_forger = partial(has_actor, "forger")
 has_liar = partial(has_actor, "liar")
+breaks_one_rule = scenarios.test_block_that_breaks_one_rule_gets_no_honest_vote
+lacks_gossip = stalls.test_a_distant_validator_that_lacks_some_gossip_keeps_up
+asked_too_early = stalls.test_peers_that_are_asked_before_they_have_a_block_are_asked_again
 
 
 @dataclass(frozen=True, slots=True)
@@ -235,7 +240,7 @@ class Mutant:
     """Space-separated names of invariants, one of which must be violated."""
     seeds_max: int = 40
     """Number of applicable seeds within which the bug must be detected."""
-    applies_to: Callable[[Options], bool] = is_cheap
+    applies_to: Callable[[Options], bool] = has_faults
     """Selects the runs that can expose the bug."""
     scenario: Callable[[], None] | None = None
     """A scenario that detects the bug. If it is set, no random seeds are run."""
@@ -320,31 +325,62 @@ MUTANTS: Final = (
     Mutant(
         "repeated transactions unchecked",
         (block_rules, "_validate_no_repeats", lambda *_: None),
-        scenario=forgery_scenario("V6 transaction of an ancestor"),
+        scenario=partial(breaks_one_rule, "V6 transaction of an ancestor"),
     ),
     Mutant(
         "roots unchecked",
         (BlockValidator, "_validate_execution_results", lambda *_: Verdict.VALID),
-        scenario=forgery_scenario("V3 state root"),
+        scenario=partial(breaks_one_rule, "V3 state root"),
     ),
     Mutant("clock unchecked", (validation, "TIME_AHEAD_MS_MAX", 2**62), "V", 200, has_forger),
     Mutant(
         "bodies unchecked",
         (validation, "validate_body", do_nothing),
-        scenario=forgery_scenario("V6 transaction twice"),
+        scenario=partial(breaks_one_rule, "V6 transaction twice"),
     ),
     Mutant(
         "fetched bodies unchecked",
         (fetches, "decode_and_match", decode_without_checking_body),
         "CRASH",
-        applies_to=lambda options: has_actor("false server", options) and is_cheap(options),
+        applies_to=partial(has_actor, "false server"),
     ),
     Mutant("timeouts penalized", (Fetch, "on_response", penalize_timeouts), "I9"),
     Mutant(
         "chain fetched from one peer at a time",
         (ChainFetch, "stagger_ms", 10**9),
         "STALL",
-        applies_to=lambda options: has_actor("staller", options) and is_cheap(options),
+        applies_to=partial(has_actor, "staller"),
+    ),
+    Mutant(
+        "wait for gossip unbounded",
+        (validation, "GOSSIP_AGE_S_MAX", 10**6),
+        scenario=stalls.test_a_leader_that_drips_its_transactions_does_not_hold_a_validator_back,
+    ),
+    Mutant(
+        "no segments for a node that has every proposal",
+        (catchup, "FETCH_BY_HASH_MAX", 10**9),
+        scenario=partial(lacks_gossip, TransactionBatch, 0.15),
+    ),
+    Mutant(
+        "repeated request dropped during a fetch",
+        (BlockFetch, "renew", do_nothing),
+        scenario=partial(asked_too_early, withhold),
+    ),
+    Mutant(
+        "peers not asked again after empty answers",
+        (CatchUp, "fetch", fetch_once_per_retry),
+        also=(fetches, "PASS_PAUSE_MS", 10_000),
+        scenario=partial(asked_too_early, answer_emptily),
+    ),
+    Mutant(
+        "transactions requested with a short timeout",
+        (fetcher, "REQUEST_TIMEOUT_MS", 2_000),
+        scenario=stalls.test_a_validator_on_a_slow_link_gets_a_large_block_whose_gossip_it_lacks,
+    ),
+    Mutant(
+        "any progress ends a chain fetch",
+        (ChainFetch, "_is_at_target", lambda _: True),
+        scenario=partial(lacks_gossip, TransactionBatch | Response, 0.15),
     ),
     Mutant(
         "time gap does not grow",
@@ -403,7 +439,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "repeated boundary block rejected",
-        (process, "has_valid_payload", require_full_payload),
+        (node, "has_valid_payload", require_full_payload),
         scenario=scenarios.test_boundary_block_that_misses_its_view_is_proposed_again,
     ),
     Mutant(
@@ -433,8 +469,8 @@ MUTANTS: Final = (
         scenario=scenarios.test_a_lagging_node_learns_promptly_that_its_epoch_has_ended,
     ),
 )
-"""All mutants. ``make simulate ARGS=--mutants`` requires that each is detected. The test suite
-leaves out those that need a long run, and has scenarios for them in ``test_catching_up``."""
+"""All mutants. ``make simulate ARGS=--mutants`` requires that each is detected. ``make
+simulator-test`` leaves out those that need a long run, which ``test_catching_up`` covers."""
 
 
 class Finding(NamedTuple):
@@ -454,7 +490,8 @@ def find(mutant: Mutant) -> Finding:
     also = patch.object(*mutant.also) if mutant.also else nullcontext()
     with patch.object(*mutant.replaced), also:
         if mutant.scenario is not None:
-            name = mutant.scenario.__name__.removeprefix("test_").replace("_", " ")
+            test = mutant.scenario.func if isinstance(mutant.scenario, partial) else mutant.scenario
+            name = test.__name__.removeprefix("test_").replace("_", " ")
             try:
                 mutant.scenario()
             except (AssertionError, Violation) as error:

@@ -1,17 +1,18 @@
 """Derives the parameters of a run from its seed: network size, faults and their rates.
 
-The distribution is deliberately uneven. Few runs are free of faults, because faults find more bugs.
-But each kind of fault is also absent from many runs, because one fault can mask another: a crashed
-node cannot equivocate, for example.
+Each seed switches on only a few faults and conditions, because one fault can mask another: a
+crashed node cannot equivocate, for example. :func:`features` names them for a campaign's report.
 
 Validators are named by chamber and number: ``g0`` is the first government validator, and ``c1`` is
 the second commercial validator.
 """
 
 from collections.abc import Collection
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, fields, replace
 from random import Random
-from typing import Final
+from typing import Any, Final
+
+from p2p.messages import CHAIN_BLOCKS_MAX
 
 CHAMBER_SIZE_WEIGHTS: Final = {
     (2, 2): 24,
@@ -63,8 +64,47 @@ LEADER_FAULTS: Final = (
 )
 """Names of the lasting faults in :mod:`tests.simulation.leaders`."""
 
-LONG_RUN_EVERY: Final = 4
+LONG_RUN_EVERY: Final = 12
 """One seed in this many gives a *long run*, unless its network is large or cannot be live."""
+
+TIMED_RUN_EVERY: Final = 6
+"""One seed in this many gives a *timed run*."""
+
+CONDITION_PERCENTS: Final = {
+    "distance": 50,
+    "slow link": 30,
+    "skewed clocks": 30,
+    "outage": 40,
+    "restarts": 30,
+    "steady load": 35,
+    "signing twice": 25,
+    "bursts": 25,
+    "large block": 12,
+}
+"""The conditions of :mod:`tests.simulation.timed_runs`, and how often a timed run has each."""
+
+FAULTS_MAX: Final = 5
+"""Maximum number of the faults in ``FAULT_CHOICES`` that one run has."""
+
+FAULT_CHOICES: Final[dict[str, tuple[object, ...]]] = {
+    "loss_percent": (2, 10, 25, 40),
+    "duplicate_percent": (2, 15),
+    "partition_every_ms": (800, 2_000, 4_000),
+    "clog_every_ms": (500, 2_000),
+    "crash_every_ms": (700, 2_000, 5_000),
+    "disk_slow_ms": (20, 500),
+    "sync_errors": (True,),
+    "clock_skew_ms": (300, 2_000),
+    "hours_jump": (True,),
+    "execution_ms": (5, 100, 500, 2_000),
+    "validation_ms": (5, 50),
+    "slow_link_mbit": (2, 10),
+    "short_lived": (True,),
+}
+"""The options that switch a fault on, with the values among which a seed chooses."""
+
+FREQUENT_FAULTS: Final = ("loss_percent", "partition_every_ms", "crash_every_ms")
+"""These faults find the most bugs, so they are drawn three times as often."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,12 +125,10 @@ class Options:
     """Pairs of a validator's name and its Byzantine behaviour."""
     whole_chamber: bool = False
     """Whether an entire chamber is Byzantine. Such a run checks safety but not liveness."""
-    real_signatures: bool = False
-    """Whether to use Ed25519 instead of the much faster stub signatures."""
     safety_ms: int = 5_000
     """Duration of the fault phase."""
     delay_ms: int = 10
-    """Maximum base delay of a link."""
+    """Maximum base delay of a route."""
     spread_ms: int = 5
     """Maximum random delay that is added to the base delay."""
     loss_percent: int = 0
@@ -100,6 +138,8 @@ class Options:
     clog_every_ms: int = 0
     """Typical interval between clogs, which hold back a link's messages; 0 disables them."""
     crash_every_ms: int = 0
+    power_cuts: bool = False
+    """Whether some crashes leave the peers' connections open."""
     crash_all: bool = False
     """Whether some crashes affect all nodes at once."""
     chamber_stops: str = ""
@@ -110,6 +150,8 @@ class Options:
     """Whether bits also flip on the disk of the node named in ``disk_loss``."""
     disk_slow_ms: int = 0
     """Maximum duration of a disk sync."""
+    slow_link_mbit: int = 0
+    """Bandwidth of one direction of one node's line; 0 is no limit."""
     sync_errors: bool = False
     clock_skew_ms: int = 0
     execution_ms: int = 0
@@ -137,6 +179,13 @@ class Options:
     faulty_leaders: tuple[tuple[str, str], ...] = ()
     """Pairs of an honest validator's name and its fault from ``LEADER_FAULTS``. The fault outlasts
     the healing if the validator is outside the core."""
+    page_blocks: int = 16
+    """Maximum number of blocks per chain request. It is small so that a lagging node needs several
+    requests."""
+    is_timed: bool = False
+    """Whether blocks have their real size, and payments are timed during the faults."""
+    conditions: tuple[str, ...] = ()
+    """The conditions of a timed run, from ``CONDITION_PERCENTS``."""
     is_long: bool = False
     """Whether the node's limits are small, and traffic goes on after healing."""
     absences: int = 0
@@ -151,6 +200,8 @@ class Options:
 def expand(seed: int) -> Options:
     """Return the options for a seed."""
     random = Random(seed * 2 + 1)
+    if seed % TIMED_RUN_EVERY == 2:
+        return _draw_timed_run(seed, random)
     options = _draw_options(seed, random)
     is_large = options.government + options.commercial >= LARGE_NETWORK_SIZE
     if not (seed % LONG_RUN_EVERY or is_large or options.whole_chamber):
@@ -158,6 +209,40 @@ def expand(seed: int) -> Options:
     if options.joiners and not options.disk_loss and random.random() < 0.4:
         options = replace(options, disk_loss=random.choice(options.joiners))
     return options
+
+
+def features(options: Options) -> list[str]:
+    """Return the names of everything that a run switches on."""
+    defaults = Options()
+    switches = [
+        field.name
+        for field in fields(options)
+        if getattr(options, field.name) and not getattr(defaults, field.name)
+    ]
+    return [
+        f"{options.government}+{options.commercial} validators",
+        *(name for name in switches if name != "seed"),
+        *options.conditions,
+        *dict.fromkeys(f"with {name}" for _, name in (*options.byzantine, *options.faulty_leaders)),
+    ]
+
+
+def _draw_timed_run(seed: int, random: Random) -> Options:
+    faulty_name = random.choice(validator_names(2, 2))
+    return Options(
+        seed=seed,
+        is_timed=True,
+        conditions=tuple(
+            name for name, percent in CONDITION_PERCENTS.items() if random.randrange(100) < percent
+        ),
+        byzantine=((faulty_name, "laggard"),) if random.random() < 0.6 else (),
+        observers=int(random.random() < 0.15),
+        safety_ms=12_000,
+        delay_ms=2,
+        spread_ms=0,
+        power_cuts=True,
+        page_blocks=CHAIN_BLOCKS_MAX,
+    )
 
 
 def _make_long(options: Options, random: Random) -> Options:
@@ -178,7 +263,6 @@ def _make_long(options: Options, random: Random) -> Options:
         is_long=True,
         absences=random.choice((0, 1, 1, 2)),
         byzantine=tuple(byzantine.items()),
-        real_signatures=False,
     )
 
 
@@ -201,48 +285,37 @@ def _draw_options(seed: int, random: Random) -> Options:
     candidates += [f"{name}b" for name in honest]
     joiners = tuple(sorted(random.sample(candidates, random.randint(1, 2)))) if is_changing else ()
 
-    def sometimes(percent: int, *values: int) -> int:
-        """Return one of the values in ``percent`` of the cases, and otherwise 0."""
-        return random.choice(values) if random.random() * 100 < percent else 0
-
+    drawn = random.choices([*FAULT_CHOICES, *FREQUENT_FAULTS * 2], k=random.randint(1, FAULTS_MAX))
+    faults: dict[str, Any] = {name: random.choice(FAULT_CHOICES[name]) for name in drawn}
+    has_crashes = "crash_every_ms" in faults
+    disk_loss = random.choice(spare) if spare and random.random() < 0.35 else ""
+    leader_count = random.choice((0, 0, 0, 0, 1, 1, 2))
     return Options(
+        **faults,
         seed=seed,
         government=government,
         commercial=commercial,
-        observers=sometimes(20, 1),
+        observers=int(random.random() < 0.2),
         byzantine=faulty,
         whole_chamber=whole_chamber,
-        real_signatures=random.random() < 0.03,
         joiners=joiners,
         safety_ms=random.choice((3_000, 5_000) if is_large else (3_000, 6_000, 15_000)),
         delay_ms=random.choice((2, 10, 50, 150)),
         spread_ms=random.choice((1, 10, 50, 200)),
-        loss_percent=sometimes(60, 2, 10, 25, 40),
-        duplicate_percent=sometimes(50, 2, 15),
-        partition_every_ms=sometimes(50, 800, 2_000, 4_000),
-        clog_every_ms=sometimes(40, 500, 2_000),
-        crash_every_ms=sometimes(60, 700, 2_000, 5_000),
-        crash_all=random.random() < 0.3,
+        power_cuts=has_crashes and random.random() < 0.5,
+        crash_all=has_crashes and random.random() < 0.3,
         chamber_stops=random.choice("gc") if commercial and random.random() < 0.12 else "",
-        disk_loss=random.choice(spare) if spare and random.random() < 0.35 else "",
-        disk_damage=random.random() < 0.4,
-        disk_slow_ms=sometimes(40, 2, 20, 500),
-        sync_errors=random.random() < 0.2,
-        clock_skew_ms=sometimes(50, 300, 2_000),
-        execution_ms=sometimes(50, 5, 100, 500, 2_000),
-        validation_ms=sometimes(60, 5, 50),
+        disk_loss=disk_loss,
+        disk_damage=bool(disk_loss) and random.random() < 0.4,
         transaction_every_ms=random.choice((50, 200, 1_000)),
         idle_gaps=random.random() < 0.6,
         change_every_ms=random.choice((300, 800, 1_500)) if is_changing else 0,
         outside_core=random.random() < 0.5,
         delta_ms=random.choice((20, 100, 250)),
         idle_ms=random.choice((3_000, 30_000)) if random.random() < 0.1 else None,
-        hours_jump=random.random() < 0.25,
-        short_lived=random.random() < 0.4,
         rejoins=random.random() < 0.2,
         faulty_leaders=tuple(
-            (name, random.choice(LEADER_FAULTS))
-            for name in random.sample(honest, sometimes(50, 1, 1, 2))
+            (name, random.choice(LEADER_FAULTS)) for name in random.sample(honest, leader_count)
         ),
     )
 

@@ -21,6 +21,7 @@ from consensus.messages import (
     certificate_hash,
     encode_certificate,
 )
+from consensus.ports import PeerId
 from consensus.rules import EXECUTION_LAG_MAX, time_gap_ms
 from ledger.block import Block, Header, block_hash, transactions_root
 from ledger.transaction import wire_hash
@@ -30,6 +31,7 @@ from p2p.messages import (
     BlockResponse,
     GetBlock,
     GetTransactions,
+    HealthReport,
     Message,
     TransactionBatch,
     Transactions,
@@ -38,6 +40,7 @@ from tests.simulation.forgery import FORGERIES, PROPOSAL_ONLY_FORGERIES, Draft
 from tests.simulation.universe import BLOCK_TRANSACTIONS_MAX
 
 if TYPE_CHECKING:
+    from tests.simulation.machine import Machine
     from tests.simulation.world import World
 
 
@@ -156,9 +159,10 @@ FLOOD_EVERY_MS: Final = 2_000
 class Puppet:
     """Base class of the scripted validators. Subclasses override ``lead`` and ``vote_on``."""
 
-    def __init__(self, world: World, index: int) -> None:
-        self.world = world
-        self.index = index
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        self.world = world = machine.world
+        self.index = index = machine.index
         self.random: Random = world.random
         self.conspiracy = world.conspiracy
         self.peers = world.peers_of[index]
@@ -167,12 +171,20 @@ class Puppet:
         self._seen_values: set[tuple[Epoch, View, Digest]] = set()
 
     def start(self) -> None:
-        self._lead_if_leader()
+        self._machine.boot_without_node(self)
 
-    def on_packet(self, source: int, packet: bytes) -> None:
-        message = self.world.net.decode_packet(packet)
-        if message is None:
-            return
+    def on_connected(self, peer: PeerId) -> None:
+        if len(self._machine.network.connected()) >= self.world.universe.validators.size - 1:
+            self._lead_if_leader()
+
+    def on_disconnected(self, peer: PeerId) -> None:
+        pass
+
+    def has_backlog(self, peer: PeerId) -> bool:
+        return False
+
+    def on_message(self, peer: PeerId, message: Message) -> None:
+        source = self.world.machine_of(peer).index
         self.conspiracy.learn(message)
         if isinstance(message, GetTransactions | GetBlock | StatusRequest | GetProposal):
             self._serve_request(source, message)
@@ -182,7 +194,8 @@ class Puppet:
             and message.epoch == self.conspiracy.epoch
         ):
             self.on_value(message.view, message.value)
-        self._lead_if_leader()
+        if not isinstance(message, Status | HealthReport):  # These only greet a new connection.
+            self._lead_if_leader()
 
     def on_value(self, view: View, value: Value) -> None:
         """Schedule a vote for a recent value, the first time that the value is seen."""
@@ -202,11 +215,11 @@ class Puppet:
             if epoch == self.conspiracy.epoch:
                 action(*arguments)
 
-        self.world.timeline.after(self.random.randint(0, limit_ms), act)
+        self.world.after(self.random.randint(0, limit_ms), act)
 
     def vote_on(self, view: View, value: Value) -> None:
         """Broadcast a NOTARIZE vote for a value."""
-        self.world.net.multicast(self.index, self.peers, self.vote(VoteKind.NOTARIZE, view, value))
+        self.world.send(self.index, self.peers, self.vote(VoteKind.NOTARIZE, view, value))
 
     @property
     def member(self) -> int | None:
@@ -226,7 +239,7 @@ class Puppet:
         return signed
 
     def send(self, target: int, message: Message) -> None:
-        self.world.net.send(self.index, target, message)
+        self.world.send(self.index, (target,), message)
 
     def some_peers(self, share: float) -> tuple[int, ...]:
         """Return a random subset of the other nodes."""
@@ -302,7 +315,7 @@ class Puppet:
             leader_vote=self.vote(VoteKind.NOTARIZE, view, value),
         )
         self.conspiracy.learn(proposal)
-        self.world.net.multicast(self.index, targets, proposal)
+        self.world.send(self.index, targets, proposal)
 
     def lead(self, view: View) -> None:
         """Act as the leader of a view."""
@@ -361,10 +374,10 @@ class Equivocator(Puppet):
         for kind, chance in ((VoteKind.NOTARIZE, 0.9), (VoteKind.FINALIZE, 0.6)):
             if self.random.random() < chance:
                 targets = self.some_peers(0.7)
-                self.world.net.multicast(self.index, targets, self.vote(kind, view, value))
+                self.world.send(self.index, targets, self.vote(kind, view, value))
         if self.random.random() < 0.4:
             nullify = self.vote(VoteKind.NULLIFY, view, NULL_VALUE)
-            self.world.net.multicast(self.index, self.some_peers(0.6), nullify)
+            self.world.send(self.index, self.some_peers(0.6), nullify)
         self.world.count("vote for everything")
         if self.random.random() < 0.3:
             self._reveal_certificate()
@@ -415,7 +428,7 @@ class Flooder(Puppet):
     def start(self) -> None:
         self._victim = self.random.choice(self.peers)
         super().start()
-        self._flood()
+        self.world.after(FLOOD_EVERY_MS // 4, self._flood)  # By then, it is connected.
 
     def lead(self, view: View) -> None:
         draft = self.draft(view)
@@ -431,4 +444,4 @@ class Flooder(Puppet):
             kind = self.random.choice((VoteKind.NOTARIZE, VoteKind.FINALIZE))
             self.send(self._victim, self.vote(kind, view, value))
         self.world.count("flood of votes")
-        self.world.timeline.after(FLOOD_EVERY_MS, self._flood)
+        self.world.after(FLOOD_EVERY_MS, self._flood)

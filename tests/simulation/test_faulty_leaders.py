@@ -7,14 +7,12 @@ from functools import cache
 
 import pytest
 
-from consensus.ports import RequestProposal
-from ledger.values import Digest, Epoch, View
-from p2p.messages import BlockResponse, TransactionBatch, Transactions
+from ledger.values import Digest
 from tests.simulation.leaders import FaultyLeader
 from tests.simulation.options import LEADER_FAULTS, Options
-from tests.simulation.test_scenarios import Scenario
+from tests.simulation.scenario import Scenario
 
-pytestmark = pytest.mark.simulation
+pytestmark = pytest.mark.campaign
 
 FAULTY = 3
 """The index of the faulty node. Clients use node 0."""
@@ -33,17 +31,20 @@ class BusyNetwork(Scenario):
 
     def __init__(self, delay_ms: int = 2, transaction_every_ms: int = TRANSACTION_EVERY_MS) -> None:
         super().__init__(Options(delay_ms=1, spread_ms=2))
-        self.set_delay(delay_ms)
+        self._delay_ms = delay_ms
         self._transaction_every_ms = transaction_every_ms
         self._submitted_ms: dict[Digest, int] = {}
         self._latencies_ms: list[int] = []
+
+    def prepare(self) -> None:
+        self.set_delay(self._delay_ms)
         self._submit()
 
     def set_delay(self, delay_ms: int, node: int | None = None) -> None:
         """Set the one-way delay of one node's links, or of all links."""
-        for pair, link in self.world.net.links.items():
+        for pair, route in self.world.edge.routes.items():
             if node is None or node in pair:
-                link.delay_min_ms = delay_ms
+                route.delay_min_ms = delay_ms
 
     def measure(self, duration_ms: int) -> list[int]:
         """Run the network, and return the sorted latencies of the payments that became final."""
@@ -60,12 +61,12 @@ class BusyNetwork(Scenario):
         return [self.world.leader(block.header.epoch, block.header.view) for block in blocks]
 
     def _submit(self) -> None:
-        self._submitted_ms[self.clients.submit(0)] = self.world.timeline.now_ms
-        self.world.timeline.after(self._transaction_every_ms, self._submit)
+        self._submitted_ms[self.clients.submit(0)] = self.world.now_ms
+        self.world.after(self._transaction_every_ms, self._submit)
 
     def _collect_latencies(self) -> bool:
         for transaction_id in self._submitted_ms.keys() & self.world.checker.acknowledged.keys():
-            elapsed_ms = self.world.timeline.now_ms - self._submitted_ms.pop(transaction_id)
+            elapsed_ms = self.world.now_ms - self._submitted_ms.pop(transaction_id)
             self._latencies_ms.append(elapsed_ms)
         return False
 
@@ -76,88 +77,62 @@ def p99(latencies_ms: list[int]) -> int:
 
 @cache
 def latencies_with_a_stopped_validator() -> list[int]:
-    network = BusyNetwork()
-    network.world.crash(network.world.nodes[FAULTY], "permanently")
-    network.measure(1_000)
-    return network.measure(MEASUREMENT_MS)
+    with BusyNetwork() as network:
+        network.world.honest[FAULTY].kill("permanently")
+        network.measure(1_000)
+        return network.measure(MEASUREMENT_MS)
 
 
 @pytest.mark.parametrize("fault", LEADER_FAULTS)
 def test_a_faulty_leader_costs_little_more_than_a_stopped_one(fault: str) -> None:
-    network = BusyNetwork()
-    FaultyLeader(network.world, FAULTY, fault)
-    network.measure(DETECTION_MS)
-    latencies_ms = network.measure(MEASUREMENT_MS)
-    stopped_ms = latencies_with_a_stopped_validator()
-    assert len(latencies_ms) >= 0.95 * len(stopped_ms)
-    assert p99(latencies_ms) <= 2 * p99(stopped_ms)
+    with BusyNetwork() as network:
+        FaultyLeader(network.world, FAULTY, fault)
+        network.measure(DETECTION_MS)
+        latencies_ms = network.measure(MEASUREMENT_MS)
+        stopped_ms = latencies_with_a_stopped_validator()
+        assert len(latencies_ms) >= 0.95 * len(stopped_ms)
+        assert p99(latencies_ms) <= 2 * p99(stopped_ms)
 
 
 @pytest.mark.parametrize("fault", ["slow", "distant", "empty promise"])
 def test_a_recovered_leader_regains_its_turn(fault: str) -> None:
-    network = BusyNetwork()
-    faulty_leader = FaultyLeader(network.world, FAULTY, fault)
-    network.measure(DETECTION_MS)
-    assert FAULTY not in network.proposers(1_000)
-    faulty_leader.recover()
-    network.measure(1_000)
-    assert network.proposers(1_000).count(FAULTY) >= 4
+    with BusyNetwork() as network:
+        faulty_leader = FaultyLeader(network.world, FAULTY, fault)
+        network.measure(DETECTION_MS)
+        assert FAULTY not in network.proposers(1_000)
+        faulty_leader.recover()
+        network.measure(1_000)
+        assert network.proposers(1_000).count(FAULTY) >= 4
 
 
 def test_a_recovered_leader_regains_its_turn_where_no_view_is_brief() -> None:
     """With 80 ms between all nodes, the leader can only succeed in a trial."""
-    network = BusyNetwork(delay_ms=80, transaction_every_ms=300)
-    faulty_leader = FaultyLeader(network.world, FAULTY, "empty promise")
-    assert FAULTY not in network.proposers(DETECTION_MS + 2_000)
-    faulty_leader.recover()
-    network.measure(56_000)  # The first trial begins at view 256, after about 54 s.
-    assert network.proposers(4_000).count(FAULTY) >= 2
+    with BusyNetwork(delay_ms=80, transaction_every_ms=300) as network:
+        faulty_leader = FaultyLeader(network.world, FAULTY, "empty promise")
+        assert FAULTY not in network.proposers(DETECTION_MS + 2_000)
+        faulty_leader.recover()
+        network.measure(56_000)  # The first trial begins at view 256, after about 54 s.
+        assert network.proposers(4_000).count(FAULTY) >= 2
 
 
 def test_a_moderately_distant_leader_keeps_every_turn() -> None:
-    network = BusyNetwork()
-    network.set_delay(20, node=FAULTY)
-    proposers = network.proposers(3_000)
-    assert proposers.count(FAULTY) >= len(proposers) // 4 > 0
+    with BusyNetwork() as network:
+        network.set_delay(20, node=FAULTY)
+        proposers = network.proposers(3_000)
+        assert proposers.count(FAULTY) >= len(proposers) // 4 > 0
 
 
 def test_a_block_from_the_near_future_does_not_cost_another_leader_its_turn() -> None:
     """The block's time is just acceptable for three nodes, and 20 ms too early for the fourth."""
-    network = BusyNetwork()
-    FaultyLeader(network.world, FAULTY, "clock slightly ahead")
-    network.world.nodes[1].clock_offset_ms = -20
-    proposers = network.proposers(2_000)
-    assert proposers.count(1) >= len(proposers) // 4 >= 8
-
-
-def test_withholding_a_transaction_does_not_cost_the_next_leader_its_turn(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """Each block of the attacker has a payment that only the other nodes give to its successor."""
-    network = BusyNetwork(delay_ms=10)
-    world = network.world
-    attacker = world.leader(Epoch(0), View(3))
-    victim = world.leader(Epoch(0), View(4))
-    withheld = TransactionBatch | Transactions | BlockResponse
-    world.nodes[attacker].filter = lambda target, message: (
-        None if target == victim and isinstance(message, withheld) else message
-    )
-    process = network.process(attacker)
-    build = process.components.driver.build
-
-    def submit_and_build(request: RequestProposal) -> None:
-        payment = world.universe.transfer(world.random, world.wall_ms())
-        process.add_transactions((payment,), gossip=True)
-        process.after(5, build, request)
-
-    monkeypatch.setattr(process.components.driver, "build", submit_and_build)
-    network.measure(2_000)
-    proposers = network.proposers(1_000)
-    assert proposers.count(victim) >= len(proposers) // 4 > 0
+    with BusyNetwork() as network:
+        FaultyLeader(network.world, FAULTY, "clock slightly ahead")
+        network.world.honest[1].hardware.clock_offset_s = -0.02
+        proposers = network.proposers(2_000)
+        assert proposers.count(1) >= len(proposers) // 4 >= 8
 
 
 def test_timeouts_grow_until_they_suit_a_network_that_is_slower_than_they_are() -> None:
     """A proposal takes longer than LEAD, and a view longer than VIEW."""
-    network = BusyNetwork(delay_ms=1_500, transaction_every_ms=1_000)
-    network.measure(40_000)
-    assert set(network.proposers(20_000)) == {0, 1, 2, 3}
+    with BusyNetwork(delay_ms=1_500, transaction_every_ms=1_000) as network:
+        network.measure(40_000)
+        assert set(network.proposers(20_000)) == {0, 1, 2, 3}

@@ -5,7 +5,6 @@ import os
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import replace
 from functools import cache
 from itertools import islice
 from pathlib import Path
@@ -14,17 +13,24 @@ import pytest
 
 from tests.simulation import __main__ as campaign
 from tests.simulation.__main__ import explain
+from tests.simulation.byzantine import ACTORS
 from tests.simulation.mutants import MUTANTS, Mutant, find
-from tests.simulation.options import expand
+from tests.simulation.options import (
+    CONDITION_PERCENTS,
+    FAULT_CHOICES,
+    LEADER_FAULTS,
+    expand,
+    features,
+)
 from tests.simulation.simulation import Result, run
 
 SEEDS = 200
-"""The test suite runs the seeds below this, but only a few of their long runs.
-``make simulate SEEDS=0..2000`` runs more."""
+"""The tests choose their seeds below this. ``make simulate SEEDS=0..2000`` runs more."""
 
-CHUNKS = 8
+QUICK_SEEDS = range(1, 12)
+"""The seeds that ``make test`` runs. None of them is a long run."""
 
-DETERMINISM_SEEDS = (1, 2, 3, 5, 6)
+DETERMINISM_SEEDS = (3, 5, 8)
 
 
 @cache
@@ -34,75 +40,58 @@ def run_cached(seed: int) -> Result:
 
 
 @pytest.mark.simulation
-@pytest.mark.timeout(1800)
-@pytest.mark.parametrize("chunk", range(CHUNKS))
-def test_runs_are_safe_under_faults_and_live_after_healing(chunk: int) -> None:
-    seeds = [seed for seed in range(chunk, SEEDS, CHUNKS) if not expand(seed).is_long]
-    failures = [explain(each) for each in map(run_cached, seeds) if each.invariant is not None]
-    assert not failures, "\n" + "\n".join(failures)
-
-
-@pytest.mark.simulation
-@pytest.mark.simulation
-@pytest.mark.slow
-def test_an_observer_that_catches_up_with_many_notarized_blocks_limits_its_fetches() -> None:
-    """Without ``BLOCK_REQUESTS_MAX``, this run requests 139 blocks at once and violates I10."""
-    result = run(expand(20993180))
+@pytest.mark.parametrize("seed", QUICK_SEEDS)
+def test_runs_are_safe_under_faults_and_live_after_healing(seed: int) -> None:
+    result = run_cached(seed)
     assert result.invariant is None, explain(result)
 
 
-@pytest.mark.parametrize("seed", DETERMINISM_SEEDS)
-def test_two_runs_of_a_seed_have_the_same_trace_hash(seed: int) -> None:
-    first, second = (run(expand(seed), traced=True) for _ in range(2))
-    assert first == second
-    assert first.digest != run(expand(seed + 1_000), traced=True).digest
-
-
 @pytest.mark.simulation
-@pytest.mark.timeout(1800)
-def test_trace_hash_does_not_depend_on_the_hash_seed() -> None:
+def test_a_seed_has_the_same_trace_in_processes_with_other_hash_seeds() -> None:
     """The iteration order of sets of bytes or strings must not influence any decision."""
     program = (
         "from tests.simulation.options import expand\n"
         "from tests.simulation.simulation import run\n"
-        f"print([run(expand(seed), traced=True).digest for seed in {DETERMINISM_SEEDS}])"
+        f"print(*(run(expand(seed)).digest for seed in {DETERMINISM_SEEDS}))"
     )
-    outputs = {
-        subprocess.run(
-            [sys.executable, "-c", program],
-            env={**os.environ, "PYTHONHASHSEED": hash_seed},
-            capture_output=True,
-            check=True,
-            text=True,
-        ).stdout
-        for hash_seed in ("0", "1", "4242")
-    }
-    assert len(outputs) == 1
+    digests = [run_cached(seed).digest for seed in DETERMINISM_SEEDS]
+    assert len(set(digests)) == len(digests)
+    for hash_seed in ("1", "4242"):
+        environment = {**os.environ, "PYTHONHASHSEED": hash_seed}
+        done = subprocess.run(
+            [sys.executable, "-c", program], env=environment, capture_output=True, check=True
+        )
+        assert done.stdout.decode().split() == digests
 
 
 @pytest.mark.simulation
 def test_printing_the_trace_does_not_change_the_run() -> None:
     lines: list[str] = []
-    printed_run = run(expand(7), lines.append)
-    assert printed_run == run(expand(7), traced=True)
-    assert replace(printed_run, digest="") == run_cached(7)
+    assert run(expand(7), lines.append) == run_cached(7)
     assert len(lines) > 100
 
 
-@pytest.mark.simulation
+def test_every_fault_and_condition_is_switched_on_by_some_seed() -> None:
+    named = {name for seed in range(2_000) for name in features(expand(seed))}
+    actors = {f"with {name}" for name in (*ACTORS, *LEADER_FAULTS)}
+    assert named >= {*FAULT_CHOICES, *CONDITION_PERCENTS, *actors}
+
+
+@pytest.mark.campaign
 @pytest.mark.timeout(1800)
 def test_random_runs_include_set_changes_and_equivocation_evidence() -> None:
     """Otherwise the invariants about them would hold vacuously."""
     short_runs = [each for each in map(expand, range(SEEDS)) if not each.is_long]
     changing = (each for each in short_runs if each.change_every_ms)
     results = [run_cached(options.seed) for options in islice(changing, 30)]
+    assert [explain(each) for each in results if each.invariant is not None] == []
     assert sum(each.epochs for each in results) >= 5
     assert sum(each.coverage["set changed as planned"] for each in results) >= 2
     equivocating = (each for each in short_runs if "equivocator" in str(each))
     assert any(run_cached(options.seed).evidence for options in islice(equivocating, 12))
 
 
-@pytest.mark.simulation
+@pytest.mark.campaign
 @pytest.mark.timeout(1800)
 def test_long_runs_pass_and_produce_each_of_their_situations() -> None:
     missing = {
@@ -113,7 +102,7 @@ def test_long_runs_pass_and_produce_each_of_their_situations() -> None:
         "long run of unfinalized blocks",
         "newcomer caught up",
     }
-    for options in map(expand, range(SEEDS)):
+    for options in map(expand, range(10 * SEEDS)):
         is_small = options.government + options.commercial == 4
         if missing and options.is_long and is_small:
             result = run(options)
@@ -125,7 +114,7 @@ def test_long_runs_pass_and_produce_each_of_their_situations() -> None:
 # --- Mutants --------------------------------------------------------------------------------------
 
 
-@pytest.mark.simulation
+@pytest.mark.campaign
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize(
     "mutant", [each for each in MUTANTS if not each.needs_long_run], ids=lambda mutant: mutant.name

@@ -4,6 +4,7 @@ A worker imports a function by the name of its module, and cannot import a packa
 """
 
 import gc
+import logging
 import signal
 import traceback
 from typing import Final
@@ -15,8 +16,8 @@ from tests.simulation.simulation import Result, run
 GC_THRESHOLD: Final = 500_000
 """Number of allocations that triggers garbage collection. Most runs allocate fewer objects."""
 
-SEED_SECONDS_MAX: Final = 60.0
-"""CPU time after which a seed counts as hanging. Most seeds need less than a second."""
+SEED_SECONDS_MAX: Final = 300.0
+"""CPU time after which a seed counts as hanging. Most seeds need a few seconds."""
 
 
 class Hang(BaseException):
@@ -30,8 +31,9 @@ def _interrupt(*_: object) -> None:
     raise Hang
 
 
-def reduce_garbage_collection() -> None:
-    """Avoid garbage collection during a run, since most objects live until the run ends."""
+def prepare_worker() -> None:
+    """Silence the nodes, and avoid garbage collection, since most objects last for a whole run."""
+    logging.disable()
     gc.freeze()
     gc.set_threshold(GC_THRESHOLD)
 

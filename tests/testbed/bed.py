@@ -45,6 +45,8 @@ class Bed:
         self.genesis_file = genesis_json(genesis)
         self.chain_id = chain_id(genesis)
         self.hosts: list[Host] = []
+        self.spare_hosts: list[Host] = []
+        """Hosts that no other host dials."""
         self.delay_s: Callable[[Host, Host], float] = lambda _source, _target: NEAR_S
         """Returns the one-way delay between two hosts."""
         self.are_peers: Callable[[Host, Host], bool] = lambda _one, _other: True
@@ -146,7 +148,7 @@ class Bed:
 
     def switch_off(self) -> None:
         """Stop all nodes, and let their tasks end."""
-        for host in self.hosts:
+        for host in (*self.hosts, *self.spare_hosts):
             if host.is_up:
                 host.crash()
         self.loop.finish_tasks()

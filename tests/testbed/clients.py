@@ -15,7 +15,7 @@ from ledger.instruments.assets import Transfer
 from ledger.instruments.governance import Change, ChangeNetwork, approve
 from ledger.operation import Operation
 from ledger.transaction import DecodedTransaction, decode_transaction, sign_transaction
-from ledger.values import Amount, Signature, TimeMs
+from ledger.values import Amount, Digest, Signature, TimeMs
 from mbi.localnet.genesis import DEV_ASSET
 from node.admission.queue import SubmitResult
 from node.core.clock import now_ms
@@ -51,6 +51,13 @@ class OtherSigningKey(SigningKey):
         challenge = reduce(sha512(point + self.public_key + message).digest())
         product = sodium.crypto_core_ed25519_scalar_mul(challenge, self._scalar)
         return Signature(point + sodium.crypto_core_ed25519_scalar_add(nonce, product))
+
+
+def sign_again(signed: DecodedTransaction, chain_id: Digest, label: str) -> bytes:
+    """Return a transaction with another signature of the same key."""
+    body = signed.transaction
+    fields = (body.sender, body.nonce, body.until_ms, body.operations, body.memo)
+    return sign_transaction(chain_id, *fields, [OtherSigningKey(KEYS.seed(label))])
 
 
 @dataclass(slots=True)
@@ -101,10 +108,7 @@ class Clients:
     def payment_signed_twice(self) -> tuple[DecodedTransaction, DecodedTransaction]:
         """Return two encodings of one payment. They have the same id, but other wire hashes."""
         first = self.payment()
-        body = first.transaction
-        key = OtherSigningKey(KEYS.seed("account/alice"))
-        fields = (body.sender, body.nonce, body.until_ms, body.operations, body.memo)
-        wire = sign_transaction(self._bed.chain_id, *fields, [key])
+        wire = sign_again(first, self._bed.chain_id, "account/alice")
         return first, decode_transaction(self._bed.chain_id, wire)
 
     # --- Submitting in the background -------------------------------------------------------------

@@ -67,11 +67,13 @@ class _Rule:
 
 
 class Faulty:
-    """Gives a host habits. For each message, the habit that was added last and fits applies."""
+    """A validator's habits. For each message, the habit that was added last and fits applies."""
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: Host | None = None) -> None:
+        """Begin without habits. Without a host, the caller must use :meth:`apply` itself."""
         self._rules: list[_Rule] = []
-        host.tamper = self.apply
+        if host is not None:
+            host.tamper = self.apply
 
     def add(
         self, habit: Tamper, kinds: type | UnionType, to: Container[Host] | None = None

@@ -228,9 +228,9 @@ class PipeNetwork(Network):
         bed = self.host.bed
         target = bed.host_of(peer.peer_id)
         await asyncio.sleep(HANDSHAKE_DELAYS * bed.delay_s(self.host, target))
-        far = target.network
-        if not (target.is_up and far.is_listening) or bed.is_cut(self.host, target):
+        if not (target.is_up and target.network.is_listening) or bed.is_cut(self.host, target):
             raise ChannelError("dial_failed", f"connection refused by {target.name}")
+        far = target.network
         ours = Pipe(self, target, dialed=peer)
         theirs = Pipe(far, self.host, dialed=None)
         ours.far, theirs.far = theirs, ours

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from statistics import median
+from types import UnionType
 from typing import Final
 from unittest.mock import patch
 
@@ -70,7 +71,7 @@ def test_a_leader_that_drips_its_transactions_does_not_hold_a_validator_back() -
     ("withheld", "delay_s"), [(TransactionBatch, 0.08), (TransactionBatch | Response, 0.15)]
 )
 def test_a_distant_validator_that_lacks_some_gossip_keeps_up(
-    withheld: type, delay_s: float
+    withheld: type | UnionType, delay_s: float
 ) -> None:
     """It has every proposal. In the second case, the first peer that it asks is also silent."""
     with network() as bed:
