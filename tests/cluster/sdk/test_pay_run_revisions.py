@@ -249,6 +249,17 @@ def test_conflict_stops_a_revision_but_not_the_anchored_list(run: Run, proxy: Pr
     assert "line 2: used for another request" in document["error"]["detail"]
 
 
+def test_fully_paid_list_with_another_memo_is_refused_and_keeps_its_sheet(run: Run) -> None:
+    run.write([1, 2, 3], memos=["February"] * 3)
+    command(f"{run.line} --yes --csv sheet.csv")
+    sheet = Path("sheet.csv").read_bytes()
+    run.write([1, 2, 3], memos=["February", "March", "February"])
+    for options in ("--yes", "--dry-run"):
+        error = command(f"{run.line} {options} --csv sheet.csv", 1).err
+        assert 'line 3: it was paid with the memo "February", but now has the memo "March"' in error
+    assert Path("sheet.csv").read_bytes() == sheet
+
+
 def test_list_whose_paid_line_has_another_memo_pays_nothing(run: Run, proxy: Proxy) -> None:
     late = mbi.Key.generate()
     run.payees[1] = late.address

@@ -85,7 +85,10 @@ def _require_signers(keys: SenderKeys, signers: Sequence[PublicKey], options: Op
         return
     advice = "add a key with --from, or one on another machine with --cosigner and --out"
     if strangers:
-        advice = f"{strangers} is not, or no longer, a key of it, so check --sender, or use another"
+        advice = (
+            f"{strangers} is not, or no longer, a key of it, so check --sender, or use one of its "
+            "present keys"
+        )
     keys.require_threshold(signers, advice)
     # Without --sender, the first officer's own account would pay the list.
     if strangers and options.out is not None:

@@ -182,7 +182,7 @@ def _write_sheet(
         return
     # A wrong file, or a question that was left open, must not cost the sheet of the real run.
     if path_exists(options.sheet) and not may_replace:
-        session.output.note(f"{options.sheet} is left as it was, because nothing was paid")
+        session.output.note(f"{options.sheet} is left as it was, because this command paid nothing")
         return
     if earlier := save_sheet(options.sheet, source, run):
         session.output.note(f"moved the earlier sheet to {earlier}")

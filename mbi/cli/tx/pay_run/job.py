@@ -116,7 +116,7 @@ class Job:
         """Raise the first reason to send nothing, after a survey."""
         session, run = self._session, self._run
         require_latest_list(session, run, self._options)
-        if run.has_work and run.is_anchored:  # Any other list is refused for every conflict.
+        if run.is_anchored:  # Any other list is refused for every conflict.
             with _before_paying():
                 reject_changed_memos(self._client, run)
         require_payable(session, run, self._payer, self._signers(), self._options)

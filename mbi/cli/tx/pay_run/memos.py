@@ -17,7 +17,10 @@ from mbi.sdk.client import Client
 
 
 def reject_changed_memos(client: Client, run: PayRun) -> None:
-    """Raise :class:`OperationFailed` if a paid line's memo has changed, or may have changed."""
+    """Raise :class:`OperationFailed` if a paid line's memo has changed.
+
+    If lines are still to be paid, also raise it if a memo may have changed.
+    """
     changed = []
     unreadable = []
     for line in run.with_outcome("conflict"):
@@ -40,7 +43,7 @@ def reject_changed_memos(client: Client, run: PayRun) -> None:
             + listing(changed, len(changed)),
             reason=IdempotencyConflict.code,
         )
-    if unreadable:
+    if unreadable and run.has_work:
         raise OperationFailed(
             f"nothing was paid, because the run {run.name} has used keys of this list for other "
             "requests. Their memos may have changed, but this node cannot show the transactions."

@@ -76,11 +76,15 @@ def _other_list_text(session: Session, run: PayRun, options: Options, latest: An
         cause = f"this list is revision {same[-1]} of the run {run.name}, which is superseded"
     if options.revision is not None:
         cause += f", and its next revision is {run.next_revision}, not {options.revision}"
-    return (
-        f"{cause}.\n{NEW_PAYDAY}\n"
+    finishing = (
         f"The run has paid {len(run.with_outcome(*PAID)):,} of these {lines_text(len(run.lines))} "
         f"as they stand. Its latest list is {dated}. To finish the run, use that file, without "
-        "--revision.\n"
+        "--revision."
+    )
+    # An unknown list is often the next payday's, but a superseded one is rarely meant to be paid.
+    first, second = (finishing, NEW_PAYDAY) if same else (NEW_PAYDAY, finishing)
+    return (
+        f"{cause}.\n{first}\n{second}\n"
         "A correction starts from that file too, because an older one would bring back removed "
         f"lines. Edit it, {_revising(session, run, options)}"
     )
