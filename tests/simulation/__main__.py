@@ -3,7 +3,7 @@
 Run ``python -m tests.simulation`` with these options::
 
     --seeds 0..2000 --jobs 2    run seeds and print a JSON summary
-    --seed 41 --trace           replay one seed and print every event
+    --seed 41 --trace           replay one seed and print its messages and faults
     --mutants --jobs 2          check that every injected bug is detected
 
 The exit code is 1 if a seed fails or a mutant is not detected.
@@ -12,6 +12,7 @@ The exit code is 1 if a seed fails or a mutant is not detected.
 import argparse
 import json
 import logging
+import re
 import sys
 import time
 from collections import Counter
@@ -92,8 +93,10 @@ class CampaignStatistics:
             "coverage": dict(sorted(self.coverage.items())),
         }
 
-    def _percentiles(self, times_and_seeds: list[tuple[int, int]]) -> dict[str, int]:
-        ordered = sorted(times_and_seeds) or [(0, self.seeds.start)]
+    def _percentiles(self, times_and_seeds: list[tuple[int, int]]) -> dict[str, int] | None:
+        ordered = sorted(times_and_seeds)
+        if not ordered:
+            return None
         return {
             "p50": ordered[len(ordered) // 2][0],
             "p99": ordered[len(ordered) * 99 // 100][0],
@@ -102,21 +105,35 @@ class CampaignStatistics:
         }
 
 
+def parse_seeds(text: str) -> range:
+    """Parse ``a..b``. An empty range is refused, because it would look like a success."""
+    match = re.fullmatch(r"([0-9]+)\.\.([0-9]+)", text)
+    if match is None or not (seeds := range(int(match[1]), int(match[2]))):
+        raise argparse.ArgumentTypeError("expected a range with at least one seed, such as 0..200")
+    return seeds
+
+
 def main() -> int:
     """Run the command and return its exit code."""
     formatter = argparse.RawDescriptionHelpFormatter
     parser = argparse.ArgumentParser(
         "python -m tests.simulation", None, __doc__, formatter_class=formatter
     )
-    parser.add_argument("--seeds", default="0..200", help="range a..b, excluding b")
+    parser.add_argument(
+        "--seeds", type=parse_seeds, default="0..200", help="range a..b, excluding b"
+    )
     parser.add_argument("--seed", type=int, help="run this seed only")
-    parser.add_argument("--trace", action="store_true", help="print every event (with --seed)")
+    parser.add_argument("--trace", action="store_true", help="print the trace (with --seed)")
     parser.add_argument(
         "--mutants", action="store_true", help="check that every mutant is detected"
     )
     parser.add_argument("--jobs", type=int, default=1, help="number of worker processes")
     parser.add_argument("--out", type=Path, help="also keep the current summary in this file")
     arguments = parser.parse_args()
+    if arguments.jobs < 1:
+        parser.error("--jobs must be at least 1")
+    if arguments.trace and arguments.seed is None:
+        parser.error("--trace needs --seed")
     if arguments.seed is not None:
         if not arguments.trace:
             logging.disable()
@@ -126,8 +143,7 @@ def main() -> int:
     with ProcessPoolExecutor(arguments.jobs, initializer=prepare_worker) as pool:
         if arguments.mutants:
             return print_mutants(pool)
-        first, _, last = arguments.seeds.partition("..")
-        return run_many(range(int(first), int(last)), pool, arguments.out)
+        return run_many(arguments.seeds, pool, arguments.out)
 
 
 def run_many(seeds: range, pool: Executor, out: Path | None) -> int:
@@ -149,9 +165,9 @@ def run_many(seeds: range, pool: Executor, out: Path | None) -> int:
             if out is not None:
                 out.write_text(json.dumps(statistics.summary(reported - started), indent=2) + "\n")
     text = json.dumps(statistics.summary(time.monotonic() - started), indent=2)
+    print(text)
     if out is not None:
         out.write_text(text + "\n")
-    print(text)
     return 1 if statistics.failed else 0
 
 

@@ -13,6 +13,7 @@ from typing import Final
 
 import msgspec
 
+from ledger.values import SIGNATURE_BYTES
 from p2p.messages import GetChain, Goodbye, HealthReport, Hello, Message, Ping, Pong, TimedPong
 from tests.testbed.bed import Bed
 from tests.testbed.links import Sent
@@ -100,7 +101,7 @@ def describe(item: object) -> str:
     """Format a message for the trace, with shortened hashes and without empty fields."""
     match item:
         case bytes():
-            return item[:4].hex()
+            return item[:4].hex() if len(item) <= SIGNATURE_BYTES else f"{len(item)} bytes"
         case Enum():
             return item.name
         case list() | tuple():

@@ -132,6 +132,13 @@ def test_there_are_at_least_twenty_mutants_with_unique_names() -> None:
 # --- The command line -----------------------------------------------------------------------------
 
 
+@pytest.mark.parametrize("arguments", ["--seeds 9..3", "--seeds 5", "--jobs 0", "--trace"])
+def test_command_refuses_bad_arguments(arguments: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "argv", ["simulate", *arguments.split()])
+    with pytest.raises(SystemExit, match="2"):
+        campaign.main()
+
+
 @pytest.mark.parametrize(("seeds", "failed"), [(range(10, 13), [11]), (range(5), [])])
 def test_command_names_failed_seeds_and_how_to_replay_them(
     seeds: range,

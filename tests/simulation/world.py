@@ -202,8 +202,9 @@ class World:
             self._sink(f"{self.now_ms} {line}")
 
     def count(self, fault: str) -> None:
-        """Count an injected fault."""
+        """Count an injected fault, and name it in the trace."""
         self.faults[fault] += 1
+        self.record(f"fault: {fault}")
 
     def count_event(self) -> None:
         """I10: the number of messages and timers stays bounded."""

@@ -23,7 +23,7 @@ from tests.testbed.bed import KEYS, Bed
 from tests.testbed.host import Host
 
 LIFETIME_MS: Final = 170_000
-"""A transaction's lifetime, which is just within the validity window."""
+"""A transaction's lifetime, which outlasts the longest wait."""
 PATIENCE_S: Final = 150.0
 """The longest wait for a transaction."""
 LONG_MEMO: Final = "m" * 256
