@@ -40,7 +40,7 @@ GOSSIP_PAUSE_S: Final = 0.03
 overtake the gossip, and an immediate request would transfer the transactions twice."""
 GOSSIP_AGE_S_MAX: Final = 0.5
 """The age of a proposal after which arriving transactions no longer extend the wait. The age counts
-from the proposal's arrival, so the waits for a run of blocks do not add up."""
+from the proposal's arrival, so a leader cannot extend each wait in a run of blocks in turn."""
 
 type WaitForGossip = Callable[[Iterable[Digest], float, float], Awaitable[None]]
 """The signature of ``Admission.wait_until_pending``."""
