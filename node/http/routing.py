@@ -338,7 +338,7 @@ class Page[T](NamedTuple):
     summary: ResponseModel | None = None
     """Fields that describe the whole list. The response has them beside `items`."""
     height: Height | None = None
-    """For a list that is read from the state, the state's height, whose block may not be stored
+    """The height of the state, if the list is read from the state. That block may not be stored
     yet. Any other list covers the blocks that were stored when the request began."""
 
 

@@ -14,7 +14,7 @@ SENDER_HINT: Final = (
     "if this key was added to an existing account, name that account with `--sender ADDRESS`"
 )
 NEW_DRAFT_HINT: Final = f"{SENDER_HINT} in a new draft"
-"""For the commands that take the sender from a file, and so have no such option."""
+"""The hint for commands that take the sender from a file, and so have no ``--sender``."""
 
 
 def strangers_hint(strangers: Iterable[PublicKey], account: str) -> str:
