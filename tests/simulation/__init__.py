@@ -24,6 +24,7 @@ Modules:
 * ``byzantine``, ``twins``, ``puppets`` and ``forgery`` implement the Byzantine validators.
 * The tests script situations that random runs rarely reach, each in a ``scenario``.
 * ``mutants`` injects known bugs, to confirm that the simulator detects them.
+* ``logs`` adds the nodes' logs to the trace.
 * ``workers`` has the functions that the command runs in its worker processes.
 
 A failure prints the command that replays it. Turn a failing seed into a scenario or a unit test,

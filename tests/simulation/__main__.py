@@ -134,6 +134,8 @@ def main() -> int:
         parser.error("--jobs must be at least 1")
     if arguments.trace and arguments.seed is None:
         parser.error("--trace needs --seed")
+    if arguments.out is not None and (arguments.mutants or arguments.seed is not None):
+        parser.error("--out saves the summary of --seeds; redirect the output instead")
     if arguments.seed is not None:
         if not arguments.trace:
             logging.disable()

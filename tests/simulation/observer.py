@@ -163,6 +163,7 @@ class Observer:
         if self._machine.execution_ms:
             await asyncio.sleep(self._machine.execution_ms / 1000)
         outcome = await real(block)
+        self._world.record(f"{self._machine.index} executes block {block.header.height}")
         self._checker.on_executed(self._machine, block, outcome)
         return outcome
 

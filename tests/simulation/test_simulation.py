@@ -68,7 +68,8 @@ def test_a_seed_has_the_same_trace_in_processes_with_other_hash_seeds() -> None:
 def test_printing_the_trace_does_not_change_the_run() -> None:
     lines: list[str] = []
     assert run(expand(7), lines.append) == run_cached(7)
-    assert len(lines) > 100
+    assert any(" 0 executes block 1" in line for line in lines)
+    assert any(" logs [warning] " in line for line in lines)
 
 
 def test_every_fault_and_condition_is_switched_on_by_some_seed() -> None:
@@ -132,7 +133,9 @@ def test_there_are_at_least_twenty_mutants_with_unique_names() -> None:
 # --- The command line -----------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("arguments", ["--seeds 9..3", "--seeds 5", "--jobs 0", "--trace"])
+@pytest.mark.parametrize(
+    "arguments", ["--seeds 9..3", "--seeds 5", "--jobs 0", "--trace", "--seed 1 --out x"]
+)
 def test_command_refuses_bad_arguments(arguments: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "argv", ["simulate", *arguments.split()])
     with pytest.raises(SystemExit, match="2"):

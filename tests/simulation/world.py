@@ -7,7 +7,7 @@ drives the phases of a run.
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from contextvars import Context
 from functools import cache
 from random import Random
@@ -27,6 +27,7 @@ from p2p.messages import BlockResponse, GetBlock, Message, TransactionBatch
 from tests.simulation.byzantine import ACTORS, Actor, decode_block
 from tests.simulation.checker import Checker, Violation
 from tests.simulation.edge import Edge, Pair, Route, describe
+from tests.simulation.logs import trace_logs
 from tests.simulation.machine import Machine
 from tests.simulation.options import Options
 from tests.simulation.puppets import Conspiracy
@@ -58,7 +59,9 @@ def open_world(options: Options, sink: Callable[[str], None] | None = None) -> I
         patch("node.node.verify", universe.verify),
         patch("node.core.threads.verify_many", universe.verify_many),
     ):
-        yield World(options, universe, bed, sink)
+        world = World(options, universe, bed, sink)
+        with nullcontext() if sink is None else trace_logs(world):
+            yield world
 
 
 class World:
