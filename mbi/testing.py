@@ -9,35 +9,31 @@ With pytest, the fixture ``devnet`` gives each test its own :class:`Devnet`::
 Other test frameworks can use ``with Devnet() as devnet``. This module does not need pytest.
 """
 
-import secrets
 import subprocess
 import sys
 import tempfile
 from contextlib import ExitStack
 from datetime import datetime, timedelta
+from functools import partial
 from pathlib import Path
-from typing import Final, Self
+from typing import Self
 
 from ledger.errors import quote_input
-from mbi.errors import ProcessFailed, UsageError
+from mbi.errors import UsageError
 from mbi.localnet.builder import build_network
-from mbi.localnet.network import PORT_STEP, LocalNetwork, NodeEntry, plan_nodes, taken_ports
-from mbi.localnet.processes import describe_with_log, run_nodes, state_of, stop_nodes
+from mbi.localnet.network import LocalNetwork, plan_nodes
+from mbi.localnet.ports import nodes_on_free_ports
+from mbi.localnet.processes import (
+    TEST_READY_TIMEOUT_S,
+    describe_with_log,
+    run_nodes,
+    state_of,
+    stop_nodes,
+)
 from mbi.sdk.client import Account, Client, believe_decimals
 from mbi.sdk.keys import Key
 from mbi.sdk.requests import to_time_ms
 from storage.files import list_directory
-
-FIRST_PORTS: Final = range(12_000, 19_000, PORT_STEP)
-"""The choices for a network's first port. They avoid the ports of ``mbi dev``, and the ports from
-32768 up, which the operating system assigns to outgoing connections."""
-PORT_CHOICES_MAX: Final = 100
-"""Number of random port ranges that are probed before giving up."""
-START_ATTEMPTS: Final = 3
-"""Number of attempts to start a network. An attempt can fail because a parallel test takes a port
-after it was found free, but before the node listens on it."""
-START_TIMEOUT_S: Final = 120.0
-"""Longest wait for the nodes to start. A node needs about a second, unless the machine is busy."""
 
 
 class Devnet:
@@ -66,36 +62,24 @@ class Devnet:
 
     def __enter__(self) -> Self:
         """Start the nodes and wait until they are ready, or raise ``ProcessFailed``."""
-        for _ in range(START_ATTEMPTS - 1):
-            try:
-                self._start()
-            except ProcessFailed:
-                continue
-            return self
-        self._start()  # The error of the last attempt is passed on.
+        with ExitStack() as cleanup:
+            plan = partial(plan_nodes, self._validators, 0)  # No observers.
+            nodes = cleanup.enter_context(nodes_on_free_ports(plan))
+            directory = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="mbi-devnet-"))
+            self.network = build_network(Path(directory), nodes, seed=None)  # Random keys.
+            children = cleanup.enter_context(
+                run_nodes(self.network.nodes, TEST_READY_TIMEOUT_S, on_progress=lambda _: None)
+            )
+            cleanup.callback(self._stop_and_report_crashes, children)
+            self.urls = [node.http for node in self.network.nodes]
+            self.client = cleanup.enter_context(Client(*self.urls, chain_id=self.network.chain_id))
+            believe_decimals(self.client)
+            self._cleanup = cleanup.pop_all()  # The start succeeded, so clean up only on exit.
         return self
 
     def __exit__(self, *_: object) -> None:
         """Stop the nodes and delete their files. The end of a crashed node's log goes to stderr."""
         self._cleanup.close()
-
-    def _start(self) -> None:
-        nodes = _plan_on_free_ports(self._validators)
-        with ExitStack() as cleanup:
-            directory = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="mbi-devnet-"))
-            self.network = build_network(Path(directory), nodes, seed=None)  # Random keys.
-            children = cleanup.enter_context(
-                run_nodes(self.network.nodes, START_TIMEOUT_S, on_progress=lambda _: None)
-            )
-            cleanup.callback(self._stop_and_report_crashes, children)
-            self.urls = [node.http for node in self.network.nodes]
-            for url in self.urls:
-                with Client(url) as client:
-                    if client.chain_id() != self.network.chain_id:
-                        raise ProcessFailed(f"another network has taken the port of {url}")
-            self.client = cleanup.enter_context(Client(*self.urls, chain_id=self.network.chain_id))
-            believe_decimals(self.client)
-            self._cleanup = cleanup.pop_all()  # The start succeeded, so clean up only on exit.
 
     def _stop_and_report_crashes(self, children: dict[str, subprocess.Popen[bytes]]) -> None:
         nodes = self.network.nodes
@@ -145,12 +129,3 @@ class Devnet:
         target_ms = to_time_ms(self.now(), name="now") + step // timedelta(milliseconds=1)
         self.client.post("/dev/clock", {"now_ms": target_ms}, repeatable=True)
         return self.now()
-
-
-def _plan_on_free_ports(validators: int) -> tuple[NodeEntry, ...]:
-    for _ in range(PORT_CHOICES_MAX):
-        # `secrets` gives parallel tests different ports even if they seed the `random` module.
-        nodes = plan_nodes(validators, observers=0, port=secrets.choice(FIRST_PORTS))
-        if not taken_ports(nodes):
-            return nodes
-    raise ProcessFailed(f"found no free ports from {FIRST_PORTS.start} to {FIRST_PORTS.stop}")

@@ -6,8 +6,9 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -15,7 +16,8 @@ from ledger.values import Digest
 from mbi.errors import MbiError, NotReady, UsageError, command_line
 from mbi.localnet.builder import build_network
 from mbi.localnet.genesis import ISSUER
-from mbi.localnet.network import LocalNetwork, NodeEntry, require_free_ports
+from mbi.localnet.network import LocalNetwork, NodeEntry, plan_nodes
+from mbi.localnet.ports import PortInUse, nodes_on_free_ports
 from mbi.localnet.processes import READY_TIMEOUT_S, describe_exit, log_tail, run_nodes, state_of
 from mbi.sdk.client import Client
 from mbi.sdk.keys import Key
@@ -197,12 +199,13 @@ def _measure_round_trip_s(url: NodeUrl) -> float:
 
 @contextmanager
 def temporary_network(
-    nodes: Sequence[NodeEntry], asset: str, on_progress: Callable[[str], None]
+    validators: int, port: int, asset: str, on_progress: Callable[[str], None]
 ) -> Iterator[tuple[Target, Key]]:
     """Run a new local network for the duration of a ``with`` block, then delete it.
 
     Args:
-        nodes: The names and ports of the nodes to create.
+        validators: The number of nodes.
+        port: The first port, or 0 to choose free ports.
         asset: The asset that the benchmark transfers.
         on_progress: Called with progress messages for the user.
 
@@ -212,12 +215,14 @@ def temporary_network(
     Raises:
         UsageError: A port is in use, or no directory can be created in ``TMPDIR``.
     """
-    try:
-        require_free_ports(nodes)
-    except UsageError as error:
-        advice = "to measure a running network instead, use --url URL or --dir DIR"
-        raise UsageError(f"{error}; {advice}") from error
-    with _create_temporary_directory() as directory:
+    with ExitStack() as cleanup:
+        plan = partial(plan_nodes, validators, 0)  # No observers.
+        try:
+            nodes = cleanup.enter_context(nodes_on_free_ports(plan, port))
+        except PortInUse as error:
+            advice = "to measure a running network instead, use --url URL or --dir DIR"
+            raise UsageError(f"{error}; {advice}") from error
+        directory = cleanup.enter_context(_create_temporary_directory())
         on_progress(f"starting a temporary network (validators: {len(nodes)})")
         # Without a seed, the keys are random.
         network = build_network(Path(directory), nodes, seed=None)

@@ -43,7 +43,10 @@ NETWORK_OPTIONS: Final = (
         ["--observers"], default=1, help="Number of nodes that follow the chain without voting."
     ),
     click.Option(
-        ["--port"], default=PORT_DEFAULT, help="Port of the first node. Nodes are ten ports apart."
+        ["--port"],
+        default=PORT_DEFAULT,
+        help="Port of the first node. Nodes are ten ports apart. With 0, `mbi dev` chooses free "
+        "ports.",
     ),
     click.Option(
         ["--seed"],
@@ -63,13 +66,13 @@ class NetworkOptions:
     port: int
     seed: str | None
 
-    def plan_nodes(self, *, in_containers: bool) -> tuple[NodeEntry, ...]:
-        """Return the network's nodes, or raise :class:`UsageError` if the options are invalid."""
+    def plan_nodes(self, port: int, *, in_containers: bool = False) -> tuple[NodeEntry, ...]:
+        """Return the nodes from a first port on, or raise :class:`UsageError` for bad options."""
         government, commercial = self.government, self.commercial
         if commercial is None and not isinstance(government, list):
             validators = VALIDATORS_DEFAULT if self.validators is None else self.validators
             return plan_nodes(
-                validators, self.observers, self.port, government, in_containers=in_containers
+                validators, self.observers, port, government, in_containers=in_containers
             )
         if not isinstance(government, list) or not isinstance(commercial, list):
             raise UsageError(
@@ -77,7 +80,7 @@ class NetworkOptions:
                 "bank-a,bank-b, or only numbers, as in --validators 5 --government 3"
             )
         nodes = plan_named_nodes(
-            government, commercial, self.observers, self.port, in_containers=in_containers
+            government, commercial, self.observers, port, in_containers=in_containers
         )
         members = len(government) + len(commercial)
         if self.validators not in (None, members):

@@ -1,6 +1,7 @@
 """Local networks for development, tests and benchmarks.
 
 * :mod:`~mbi.localnet.network` assigns the names, chambers and ports of the nodes.
+* :mod:`~mbi.localnet.ports` finds free ports.
 * :mod:`~mbi.localnet.members` checks the names that the user has chosen for the validators.
 * :mod:`~mbi.localnet.genesis` defines the initial organisations, accounts and assets.
 * :mod:`~mbi.localnet.sample` adds a sample economy to a running network.

@@ -14,11 +14,9 @@ A network's directory contains::
 No file contains the location of the directory, so it can be copied or moved.
 """
 
-import errno
 import fcntl
 import os
 import re
-import shlex
 import socket
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -29,14 +27,13 @@ from typing import Any, Final, Literal
 from urllib.parse import urlsplit
 
 import msgspec
-import psutil
 from msgspec import Struct
 from msgspec.structs import replace
 
+from ledger.crypto import SigningKey
 from ledger.errors import TooLarge
 from ledger.validators import chamber_quorum_size, quorum_size
 from mbi.errors import UsageError, command_line
-from node import PACKAGE
 from node.errors import ConfigError
 from node.home.config import load_config
 from storage.files import is_directory, read_file
@@ -58,9 +55,6 @@ NODES_PER_GROUP_MAX: Final = 50
 
 The Docker image creates a home directory for each of these nodes in advance.
 """
-SUGGESTED_PORT_OFFSET: Final = 2000
-"""If a port is in use, the error message suggests that port plus this offset. The offset exceeds
-the range of ports that the largest network uses."""
 LOCK_POLL_INTERVAL_S: Final = 0.05
 NETWORK_FILE: Final = "network.json"
 NODE_NAME: Final = re.compile(r"[a-z][a-z0-9-]{0,31}")
@@ -158,9 +152,12 @@ class LocalNetwork(Struct, frozen=True):
     def to_json(self, pids: Mapping[str, int]) -> dict[str, Any]:
         """Return the document for ``mbi dev --json``, given the process ids by node name."""
         document: dict[str, Any] = msgspec.to_builtins(self)
+        for account in document["accounts"]:
+            key = SigningKey(bytes.fromhex(account["private_key"]))
+            account["public_key"] = key.public_key.hex()
         for node in document["nodes"]:
             node["pid"] = pids.get(node["name"])
-        return document
+        return document | {"key_directory": str(self.accounts_directory)}
 
 
 def plan_nodes(
@@ -376,57 +373,6 @@ def _accepts(listening: IPv4Address | IPv6Address, target: IPv4Address | IPv6Add
     if target.is_unspecified and listening.is_loopback:
         return True  # A connection to 0.0.0.0 goes to the loopback address.
     return listening.is_unspecified or listening == target
-
-
-def taken_ports(nodes: Iterable[NodeEntry]) -> list[int]:
-    """Return the nodes' ports that are currently unavailable."""
-    return [port for node in nodes for port in node.ports if not _is_port_free(port)]
-
-
-def _is_port_free(port: int) -> bool:
-    with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as probe:
-        # Nodes set this option too, so connections in TIME_WAIT do not block the port.
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind((LOOPBACK, port))
-        except OSError as error:
-            if error.errno in (errno.EADDRINUSE, errno.EACCES):
-                return False
-            raise
-    return True
-
-
-def require_free_ports(nodes: Iterable[NodeEntry]) -> None:
-    """Raise :class:`UsageError` if any of the nodes' ports is unavailable."""
-    taken = taken_ports(nodes)
-    if not taken:
-        return
-    listeners = " and ".join(_describe_listeners(taken))
-    guess = "another program, perhaps another local network or a copy of this one"
-    raise UsageError(
-        f"port {', '.join(map(str, taken))} on {LOOPBACK} is already in use by "
-        f"{listeners or guess}; stop the program if you no longer need it, or create a network "
-        f"with --port {taken[0] + SUGGESTED_PORT_OFFSET}"
-    )
-
-
-def _describe_listeners(ports: Sequence[int]) -> Iterator[str]:
-    """Yield the id and command of each visible process that listens on one of the ports."""
-    addresses = {(host, port) for host in (LOOPBACK, "0.0.0.0", "::") for port in ports}
-    # Each process is asked separately, because macOS shows the list of all sockets only to root.
-    for process in psutil.process_iter():
-        with suppress(psutil.Error):
-            sockets = process.net_connections("tcp")
-            listening = {entry.laddr for entry in sockets if entry.status == psutil.CONN_LISTEN}
-            if listening & addresses:
-                yield f"process {process.pid} ({_describe_command(process)})"
-
-
-def _describe_command(process: psutil.Process) -> str:
-    """Return a node's command, or another program's name, as its arguments may hold secrets."""
-    command = process.cmdline()
-    is_node = command[-4:-1] == ["-m", PACKAGE, "--home"]
-    return shlex.join(command) if is_node else process.name()
 
 
 def home_of(directory: Path, name: str) -> str:

@@ -39,7 +39,8 @@ from storage.errors import StorageError
 SHUTDOWN_TIMEOUT_S: Final = 5.0
 """Time after a stop signal at which the process exits even if its tasks have not ended."""
 EXIT_WITH_PARENT: Final = "MBI_EXIT_WITH_PARENT"
-"""An environment variable. If it is 1, the node stops when its parent process exits."""
+"""An environment variable. If it is 1, the node stops when its parent process exits. The parent can
+give its process id instead, so that the node also stops if the parent exits while Python starts."""
 PARENT_POLL_S: Final = 0.5
 """Interval at which the node checks whether its parent process has exited."""
 MEMBERS_POLL_S: Final = 1.0
@@ -73,9 +74,8 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
             halted in an earlier run because it detected a safety violation.
         StorageError: The database cannot be opened or read.
     """
-    # Read the parent's process id first. Loading a large state takes seconds, and if the parent
-    # exited in that time, `getppid` would return the process that has adopted this one.
-    parent_id = os.getppid() if environment.get(EXIT_WITH_PARENT) == "1" else None
+    # Loading a large state takes seconds, and the parent may exit in that time.
+    parent_id = _parent_to_exit_with(environment)
     config = load_config(home, environment)
     configure_logging(config.log, config.name)
     # Disable core dumps, because they would contain the validator key.
@@ -108,6 +108,13 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
         sys.stderr.write(f"node stopped: {code}: {root_error}\n")
         return exit_code_for(root_error)
     return 0
+
+
+def _parent_to_exit_with(environment: Mapping[str, str]) -> int | None:
+    value = environment.get(EXIT_WITH_PARENT, "0")
+    if value == "0" or not value.isdecimal():
+        return None
+    return os.getppid() if value == "1" else int(value)
 
 
 def exit_code_for(error: BaseException) -> int:

@@ -6,22 +6,24 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+import psutil
 import pytest
 
 from mbi.cli.common.catalog import RECORD_COMMANDS
 from mbi.localnet.processes import child_environment
 from mbi.sdk.client import Client
-from tests.cluster.cluster import free_port
 from tests.cluster.programs import MBI, has_ended
 from tests.cluster.waiting import DEADLINE_S, wait_until
 from tests.unit.mbi.commands import mbi, mbi_error, mbi_json
 
 ERRORS: Final = Path("errors")
 PAY: Final = "tx send --from alice --asset issuer/MYR --amount 0.50 --wait --to"
-NODES: Final = 5
+FOR_A_TEST: Final = "dev --validators 1 --observers 0 --empty --port 0 --exit-with-parent"
+"""The command of the API guide, without its ready file."""
 
 
 class Dev(NamedTuple):
@@ -47,7 +49,7 @@ def dev(
 ) -> Iterator[Dev]:
     """A ready ``mbi dev`` with the test's options. Other commands use its first node."""
     ready = Path("ready.json")
-    arguments = f"dev --port {free_port(NODES)} --ready-file {ready} {request.param}".split()
+    arguments = f"dev --port 0 --ready-file {ready} {request.param}".split()
     # A killed command cannot delete its temporary files, so keep them in the test's directory.
     environment = child_environment(exit_with_parent=False) | {"TMPDIR": str(Path.cwd())}
     with ERRORS.open("w") as errors:
@@ -59,8 +61,8 @@ def dev(
             wait_until("mbi dev is ready", lambda: ready.exists() or process.poll() is not None)
             assert ready.exists(), ERRORS.read_text()
             document = json.loads(ready.read_text())
-            directory = Path(document["nodes"][0]["home"]).parent.parent
-            monkeypatch.setenv("MBI_KEYS", str(directory / "accounts"))
+            directory = Path(document["key_directory"]).parent
+            monkeypatch.setenv("MBI_KEYS", document["key_directory"])
             monkeypatch.setenv("MBI_NODE", document["nodes"][0]["http"])
             yield Dev(process, document, directory)
         finally:
@@ -88,6 +90,9 @@ def test_new_user_starts_a_network_pays_and_stops_it(dev: Dev) -> None:
     assert mbi_json("licence show issuer")["items"]
     mbi(f"audit verify {nodes[4]['http']}")
 
+    names = [account["name"] for account in dev.document["accounts"]]
+    public_keys = {name: mbi_json(f"keys show {name}")["public_key"] for name in names}
+
     code, printed = dev.stop(signal.SIGINT)
     assert code == 0, ERRORS.read_text()
     assert all(node["http"] in printed for node in nodes)
@@ -98,6 +103,7 @@ def test_new_user_starts_a_network_pays_and_stops_it(dev: Dev) -> None:
     for account in dev.document["accounts"]:
         assert account["address"] in printed
         assert account["private_key"] not in printed
+        assert account["public_key"] == public_keys[account["name"]]
     assert "all nodes stopped" in printed + ERRORS.read_text()
     assert dev.all_nodes_exited()
     assert not dev.directory.exists()
@@ -137,6 +143,66 @@ def test_killed_supervisor_leaves_no_orphans(dev: Dev) -> None:
     wait_until("all nodes have exited", dev.all_nodes_exited)
 
 
+@pytest.mark.usefixtures("user")
+def test_networks_that_start_together_choose_different_ports() -> None:
+    ready_files = [Path(f"{number}.json") for number in range(3)]
+    with ExitStack() as stack:
+        for ready in ready_files:
+            command = [*MBI, *FOR_A_TEST.split(), "--ready-file", ready]
+            process = stack.enter_context(subprocess.Popen(command))
+            stack.callback(process.terminate)
+        wait_until("all networks are ready", lambda: all(map(Path.exists, ready_files)))
+        for ready in ready_files:
+            document = json.loads(ready.read_text())
+            with Client(document["nodes"][0]["http"]) as client:
+                assert client.chain_id() == document["chain_id"]
+    assert not any(map(Path.exists, ready_files))
+
+
+KILLED_TEST: Final = """
+import glob, os, subprocess, sys, time
+
+child = subprocess.Popen(sys.argv[2:], stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+print(child.pid, flush=True)
+while not glob.glob(sys.argv[1]):
+    time.sleep(0.005)
+os.kill(os.getpid(), 9)
+"""
+"""Starts a command with pipes that nobody reads, and dies once a file matches a pattern."""
+
+
+@pytest.mark.usefixtures("user")
+@pytest.mark.parametrize(
+    "awaited", [".", "mbi-dev-*/nodes/*/node.pid", "ready.json"], ids=["at once", "early", "ready"]
+)
+def test_killed_test_leaves_nothing_behind(awaited: str) -> None:
+    command = [*MBI, *FOR_A_TEST.split(), "--ready-file", "ready.json"]
+    killed = subprocess.run(
+        [sys.executable, "-c", KILLED_TEST, awaited, *command],
+        env=os.environ | {"TMPDIR": str(Path.cwd())},
+        capture_output=True,
+        timeout=DEADLINE_S,
+        check=False,
+        start_new_session=True,
+    )
+    wait_until("mbi dev has exited", lambda: has_ended(int(killed.stdout)))
+    assert list(Path().iterdir()) == []
+
+
+@pytest.mark.usefixtures("user")
+def test_node_exits_if_the_command_is_killed_while_the_node_starts() -> None:
+    environment = os.environ | {"TMPDIR": str(Path.cwd())}
+    with subprocess.Popen([*MBI, *FOR_A_TEST.split()], env=environment) as process:
+        node = wait_until("a node is starting", lambda: _starting_node(process.pid))
+        process.kill()
+    wait_until("the node has exited", lambda: has_ended(node.pid))
+
+
+def _starting_node(command_id: int) -> psutil.Process | None:
+    children = psutil.Process(command_id).children()
+    return next((child for child in children if "--home" in child.cmdline()), None)
+
+
 UNLUCKY_STOP: Final = """
 import os, runpy, signal, subprocess
 
@@ -167,7 +233,7 @@ runpy.run_module("mbi", run_name="__main__")
 
 @pytest.mark.parametrize("moment", ["inside_poll", "inside_destructor"])
 def test_stopping_ends_whenever_the_signal_arrives(user: None, moment: str) -> None:
-    options = f"--empty --validators 1 --observers 0 --port {free_port(1)} --ready-file ready.json"
+    options = "--empty --validators 1 --observers 0 --port 0 --ready-file ready.json"
     command = [sys.executable, "-c", UNLUCKY_STOP.format(moment=moment), "dev", *options.split()]
     run = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
     assert (run.returncode, run.stderr.splitlines()[-1]) == (0, "all nodes stopped"), run.stderr

@@ -18,7 +18,8 @@ from msgspec.structs import replace
 
 from mbi.errors import OperationFailed, ProcessFailed, Unreachable, UsageError
 from mbi.localnet import processes
-from mbi.localnet.network import NodeEntry, load_network, lock_directory, require_free_ports
+from mbi.localnet.network import NodeEntry, load_network, lock_directory
+from mbi.localnet.ports import require_free_ports
 from mbi.localnet.processes import (
     child_environment,
     log_tail,

@@ -1,0 +1,167 @@
+"""The command ``mbi dev``, which runs a temporary network in the foreground and then deletes it."""
+
+import json
+import shlex
+import shutil
+import subprocess
+import tempfile
+import time
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from ledger.values import grouped_units_text
+from mbi.cli.common.base import PATH, LocalCommand, Session, timeout_option
+from mbi.cli.common.keystore import KeyStore
+from mbi.cli.common.output import Output
+from mbi.cli.common.signals import has_signal_arrived, interrupt_on_signals, terminate_with_parent
+from mbi.cli.localnet import add_sample, print_sample, warn_of_ignored_variables
+from mbi.cli.localnet_options import NETWORK_OPTIONS, NetworkOptions
+from mbi.errors import OutcomeUnknown, Unreachable, UsageError, command_line
+from mbi.localnet import processes
+from mbi.localnet.builder import build_network
+from mbi.localnet.genesis import DEV_ASSET_DECIMALS
+from mbi.localnet.network import LocalNetwork, chamber_sizes, describe_quorum
+from mbi.localnet.ports import nodes_on_free_ports
+from mbi.sdk.keys import DEV_DIRECTORY_PREFIX
+from node.home.files import PRIVATE_FILE_MODE, lock_for_update, replace_file
+from storage.files import is_link, path_exists
+
+POLL_INTERVAL_S: Final = 0.2
+"""Interval at which the command checks for nodes that have exited."""
+
+TIMEOUT_OPTION: Final = timeout_option(
+    f"How long to wait for the nodes.  [default: {processes.TEST_READY_TIMEOUT_S:g}]"
+)
+
+
+@click.command(params=[*NETWORK_OPTIONS, TIMEOUT_OPTION], cls=LocalCommand)
+@click.option(
+    "--ready-file",
+    type=PATH,
+    help="When the network is ready, write its description as JSON to this new file. The file "
+    "is deleted on exit.",
+)
+@click.option("--empty", is_flag=True, help="Start without the sample economy.")
+@click.option(
+    "--exit-with-parent",
+    is_flag=True,
+    help="Stop and delete the network when the process that started this command ends.",
+)
+@interrupt_on_signals(only_once=True)
+def dev(
+    session: Session, ready_file: Path | None, empty: bool, exit_with_parent: bool, **values: Any
+) -> None:
+    r"""Run a temporary local network until Ctrl-C.
+
+    The network starts with funded test accounts and a small sample economy, and its data is deleted
+    on exit. For a network that keeps its data, use `mbi localnet`. All nodes listen on 127.0.0.1
+    only.
+
+    The last example starts a network for a test in any language; see docs/api.md.
+
+    \b
+    Examples:
+      mbi dev
+      mbi dev --validators 7 --observers 2 --seed demo
+      mbi dev --government mof,lhdn,jpn --commercial bank-a,bank-b
+      mbi dev --port 0 --exit-with-parent --ready-file ready.json &
+    """
+    if ready_file is not None:
+        _require_new(ready_file)
+    output = session.output
+    warn_of_ignored_variables(output)
+    options = NetworkOptions(**values)
+    timeout_s = session.wait_timeout_s(processes.TEST_READY_TIMEOUT_S)
+    with ExitStack() as cleanup:
+        last_cleanup = cleanup.enter_context(ExitStack())
+        if exit_with_parent:
+            cleanup.enter_context(terminate_with_parent())
+        nodes = cleanup.enter_context(nodes_on_free_ports(options.plan_nodes, options.port))
+        directory = Path(tempfile.mkdtemp(prefix=DEV_DIRECTORY_PREFIX))
+        cleanup.callback(shutil.rmtree, directory, ignore_errors=True)
+        with output.busy("creating keys, genesis and databases"):
+            network = build_network(directory, nodes, options.seed)
+        try:
+            children = cleanup.enter_context(
+                processes.run_nodes(network.nodes, timeout_s, on_progress=output.note)
+            )
+            keys = KeyStore(network.accounts_directory)
+            links = {} if empty else add_sample(session, network.nodes[0].http, keys, timeout_s)
+        except (Unreachable, OutcomeUnknown) as error:
+            advice = 'add --timeout SECONDS, or run: make dev ARGS="--timeout SECONDS"'
+            raise type(error)(f"{error}; to wait longer, {advice}") from error
+        document = network.to_json(pids={name: child.pid for name, child in children.items()})
+        document["sample"] = links
+        # Once the network is ready, Ctrl-C is the normal way to end the command.
+        with suppress(KeyboardInterrupt):
+            if ready_file is not None:
+                _write_ready_file(ready_file, document, last_cleanup)
+            output.document(document)
+            _print_banner(output, network, links)
+            _report_exits_until_stopped(output, network, children)
+
+
+def _require_new(ready_file: Path) -> None:
+    if is_link(ready_file) or path_exists(ready_file):
+        raise UsageError(f"--ready-file {ready_file} already exists; delete it or choose another")
+
+
+def _write_ready_file(path: Path, document: dict[str, Any], cleanup: ExitStack) -> None:
+    """Create the file in one step, and delete it when ``cleanup`` closes.
+
+    ``create_file`` would first create an empty file, which a waiting test could read.
+    """
+    content = json.dumps(document, indent=2) + "\n"
+    with lock_for_update(path):
+        _require_new(path)
+        # A test may stop the command as soon as it sees the file.
+        cleanup.callback(path.unlink, missing_ok=True)
+        replace_file(path, content.encode(), PRIVATE_FILE_MODE)
+
+
+def _report_exits_until_stopped(
+    output: Output, network: LocalNetwork, children: dict[str, subprocess.Popen[bytes]]
+) -> None:
+    """Print a warning whenever a node process exits. The remaining nodes keep running."""
+    while not has_signal_arrived():
+        exited = [name for name, child in children.items() if child.poll() is not None]
+        for name in exited:
+            event = processes.describe_exit(children.pop(name).returncode)
+            output.warn(processes.describe_with_log(network.node(name), event))
+            restart = command_line("localnet", "node", "start", name, "--dir", network.directory)
+            output.note(f"restart it with: {restart}")
+        time.sleep(POLL_INTERVAL_S)
+
+
+def _print_banner(output: Output, network: LocalNetwork, links: dict[str, str]) -> None:
+    quorum = describe_quorum(*chamber_sizes(network.nodes))
+    output.text("MBI development network is ready", "bold green")
+    output.fields({"chain id": network.chain_id, "quorum": quorum, "data": network.directory})
+    output.text("")
+    output.table(
+        ("node", "role", "chamber", "http"),
+        ((node.name, node.role, node.chamber, node.http) for node in network.nodes),
+    )
+    output.text("")
+    output.text("Test accounts (print a private key with: mbi keys export NAME --reveal)", "bold")
+    for account in network.accounts:
+        balance = grouped_units_text(int(account.balance), DEV_ASSET_DECIMALS)
+        output.row(f"  {account.name:9}{account.address}  {balance} {account.asset}")
+    if links:
+        output.text("")
+        print_sample(output, links)
+
+    payer, payee = network.accounts[:2]
+    key_directory = shlex.quote(str(network.accounts_directory))
+    payment = f"--from {payer.name} --to {payee.name} --asset {payer.asset} --amount 100"
+    output.text("")
+    output.text("Try this in another terminal:", "bold")
+    output.row(f"  export MBI_KEYS={key_directory} MBI_NODE={network.nodes[0].http}")
+    output.row(f"  {command_line('tx', 'send')} {payment}")
+    output.row(f"  {command_line('account', 'new', 'mary')}")
+    output.text("")
+    output.text("Press Ctrl-C to stop the network. Each node also serves a block explorer.")
+    output.text(f"Open {network.nodes[0].http}", "bold green")
