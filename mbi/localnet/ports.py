@@ -11,7 +11,7 @@ import shlex
 import socket
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from random import SystemRandom
+from secrets import SystemRandom
 from typing import Final
 
 import psutil

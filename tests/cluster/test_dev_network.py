@@ -148,7 +148,7 @@ def test_networks_that_start_together_choose_different_ports() -> None:
     ready_files = [Path(f"{number}.json") for number in range(3)]
     with ExitStack() as stack:
         for ready in ready_files:
-            command = [*MBI, *FOR_A_TEST.split(), "--ready-file", ready]
+            command = [*MBI, *FOR_A_TEST.split(), "--ready-file", str(ready)]
             process = stack.enter_context(subprocess.Popen(command))
             stack.callback(process.terminate)
         wait_until("all networks are ready", lambda: all(map(Path.exists, ready_files)))
