@@ -17,10 +17,10 @@ from typing import Any, ClassVar, Final
 import msgspec
 from aiohttp import web
 from msgspec import Struct
-from msgspec.structs import asdict
 
 from ledger.errors import EncodingError, InvalidValueError, LedgerError
-from ledger.values import name_of
+from ledger.values import Height, TimeMs, name_of
+from node.health.readiness import Check
 
 COMMON_HEADERS: Final = {
     "Server": "mbi",
@@ -42,8 +42,8 @@ class ProblemKind(Struct, frozen=True):
     """The action that the client should take."""
 
 
-class ProblemDocument(Struct):
-    """An error response (RFC 9457)."""
+class ProblemDocument(Struct, omit_defaults=True):
+    """An error response (RFC 9457). Some fields are present only for some errors."""
 
     type: str
     """The path of a page that explains the code. Append it to the node's base URL."""
@@ -57,6 +57,17 @@ class ProblemDocument(Struct):
     """An explanation of this particular error."""
     request_id: str
     """A random id. For an internal error, the node's log contains this id and the cause."""
+    original_id: str | None = None
+    """With `idempotency_conflict`, the id of the transaction that has used the idempotency key."""
+    first_height: Height | None = None
+    """The height of the first block that this node retains. It is present with `pruned`, and with
+    `not_found` if the missing transaction or block could be older than that block."""
+    first_time_ms: TimeMs | None = None
+    """The time of the block at `first_height`."""
+    ready: bool | None = None
+    """False if a readiness probe has failed."""
+    checks: tuple[Check, ...] | None = None
+    """If a readiness probe has failed, the results of all its checks."""
 
 
 class Problem(Exception):
@@ -74,7 +85,7 @@ class Problem(Exception):
             code: The error code, which determines the status and title. The default is the code of
                 this class. Pass a code to report a ledger error or a rejected transaction.
             retry_after_s: The value of the ``Retry-After`` header, if a retry can succeed.
-            **extra: Additional fields for the problem document.
+            **extra: Values for the optional fields of :class:`ProblemDocument`.
         """
         super().__init__(detail)
         self.code = code or name_of(type(self))
@@ -93,9 +104,10 @@ class Problem(Exception):
             code=self.code,
             detail=str(self),
             request_id=secrets.token_hex(8),
+            **self.extra,
         )
         return web.Response(
-            body=msgspec.json.encode({**asdict(document), **self.extra}),
+            body=msgspec.json.encode(document),
             status=kind.status,
             content_type="application/problem+json",
             headers={

@@ -100,6 +100,12 @@ class KeyedRecord[T](NamedTuple):
     record: T
 
 
+class ItemList[T](NamedTuple):
+    """A list that is short enough to need no pages. Its JSON form is ``{"items": [...]}``."""
+
+    items: Sequence[T]
+
+
 class JsonResponse[T](web.Response):
     """A JSON response for a route that sets its own status or headers.
 
@@ -144,6 +150,9 @@ def serializer_for(annotation: Any) -> Callable[[Any], Any]:
         return bytes.hex
     if origin is KeyedRecord:
         return lambda keyed: record_to_json(keyed.key, keyed.record)
+    if origin is ItemList:
+        serialize = serializer_for(arguments[0])
+        return lambda value: {"items": [serialize(item) for item in value.items]}
     if origin in (Page, list, tuple):  # A Page's serializer is called with its items.
         serialize = serializer_for(arguments[0])
         return lambda values: [serialize(value) for value in values]

@@ -1,7 +1,7 @@
 """A plain HTTP client for tests that sends requests unchanged and returns any response.
 
 It uses ``http.client`` instead of the project's own client, so the tests see the API as any other
-program would.
+program would. It fails a test that receives a response which the OpenAPI document does not declare.
 """
 
 import http.client
@@ -13,6 +13,8 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 import msgpack
+
+from tests.support.openapi import Exchange, check_exchange
 
 MSGPACK: Final = "application/msgpack"
 RESPONSE_TIMEOUT_S: Final = 60.0
@@ -107,6 +109,8 @@ class Api:
         except TRANSPORT_ERRORS as error:
             self.close()
             raise NoResponse(f"{method} {path} on port {self.port}: {error!r}") from error
+        lower_case = {name.lower(): value for name, value in raw.headers.items()}
+        check_exchange(Exchange(method, path, raw.status, lower_case, response.body))
         if self._on_body is not None:
             self._on_body(response.body)
         return response

@@ -11,29 +11,35 @@ const { accounts, nodes } = JSON.parse(readFileSync(process.env.NETWORK));
 const [alice, bob] = accounts;
 const url = nodes[0].http;
 
-async function assertPaysAndReads(program) {
+async function run(command, options) {
+  try {
+    return (await promisify(exec)(command, options)).stdout;
+  } catch (error) {
+    return assert.fail(error.message + error.stdout);
+  }
+}
+
+test("a generated TypeScript client submits and reads a payment", async () => {
+  await run(`npx openapi-typescript ${url}/openapi.json --output api.d.ts`);
+  const options = "--noEmit --strict --checkJs --skipLibCheck --module preserve --target es2022";
+  await run(`node_modules/typescript-7/bin/tsc ${options} generated.js`);
   const client = new Client(url);
   const { network } = await client.request("/v1/status");
   const payment = { type: "transfer", to: bob.address, asset: alice.asset, amount: "4200" };
   const { id, tx } = await client.sign(await newKey(alice.private_key), alice.address, [payment], {
     validForMs: 300_000,
   });
-  assert.deepEqual(await program(tx), { amount: "4200", last: id, transactions: 1, network });
-}
-
-const run = async (command, cwd) => (await promisify(exec)(command, { cwd })).stdout;
-
-test("a generated TypeScript client submits and reads a payment", async () => {
-  await run(`npx openapi-typescript ${url}/openapi.json --output api.d.ts`);
-  const options = "--noEmit --strict --checkJs --skipLibCheck --module preserve --target es2022";
-  await run(`node_modules/typescript-7/bin/tsc ${options} generated.js`);
-  await assertPaysAndReads((tx) => payAndRead(url, tx));
+  const expected = { amount: "4200", last: id, transactions: 1, network };
+  assert.deepEqual(await payAndRead(url, tx), expected);
 });
 
-test("a generated Go client submits and reads a payment", async () => {
+test("a generated Go client starts its network as the guide says, and pays once", async () => {
   await run(
-    `go tool oapi-codegen -generate types,client -package main -o api.go ${url}/openapi.json`,
-    "go",
+    `go tool oapi-codegen -generate types,client -package client -o api.go ${url}/openapi.json`,
+    { cwd: "go" },
   );
-  await assertPaysAndReads(async (tx) => JSON.parse(await run(`go run . ${url} ${tx}`, "go")));
+  const guide = readFileSync("../../docs/api.md", "utf8");
+  const [, devArguments] = guide.match(/^ {4}mbi (dev .*)$/m);
+  const env = { ...process.env, DEV_ARGUMENTS: devArguments };
+  assert.match(await run("go test -count=1 -v", { cwd: "go", env }), /--- PASS: TestGenerated/);
 });

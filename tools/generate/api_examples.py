@@ -9,12 +9,12 @@ from datetime import timedelta
 from typing import Any, Final
 from urllib.request import urlopen
 
-from jsonschema import Draft202012Validator
+from jsonschema_rs import Draft202012Validator
 
-import mbi
 from mbi import ops
 from mbi.testing import Devnet
-from tools.generate.openapi import EXAMPLES_PATH, REQUEST_EXAMPLES, Schema
+from tools.generate.json_schemas import Schema
+from tools.generate.openapi import EXAMPLES_PATH, REQUEST_EXAMPLES
 
 MYR: Final = "issuer/MYR"
 DOCUMENT_HASH: Final = "5e" * 32
@@ -41,7 +41,9 @@ def example_errors(document: Schema, content: dict[str, Any]) -> list[str]:
     """Return the reasons why the example of a response is missing or does not match its schema."""
     if "example" not in content:
         return ["there is no example"]
-    schema = {**content.get("schema", {}), "components": document["components"]}
+    if isinstance(content["example"], str):
+        return []  # The first lines of a text, such as the event stream.
+    schema = {**content["schema"], "components": document["components"]}
     errors = Draft202012Validator(schema).iter_errors(content["example"])
     return [error.message[:200] for error in errors]
 
@@ -55,7 +57,7 @@ def _shorten(value: Any, name: str = "") -> Any:
     return value
 
 
-def _make_history(devnet: Devnet) -> dict[str, Any]:
+def make_history(devnet: Devnet) -> dict[str, Any]:
     """Create one object of each kind, and return the values for the parameters of the paths."""
     alice = devnet.account("alice")
     bob = devnet.key("bob").address
@@ -85,6 +87,7 @@ def _make_history(devnet: Devnet) -> dict[str, Any]:
         "block": payment.height,
         "code": "expired",
         "document": DOCUMENT_HASH,
+        "key": "05",  # The key of the network's parameters.
         "kind": "asset",
         "register": "gov-2/LAND",
         # The meaning of {id} depends on the first segment of the path.
@@ -98,6 +101,8 @@ def _make_history(devnet: Devnet) -> dict[str, Any]:
 
 def _request_body(devnet: Devnet, route_id: str) -> Any:
     """Return the body for a POST route, or None for a GET route."""
+    if route_id not in REQUEST_EXAMPLES:
+        return None
     key = devnet.key("alice")
     payment = {"type": "transfer", "to": devnet.key("bob").address, "asset": MYR, "amount": "1250"}
     request = {"public_key": key.public_key.hex(), "operations": [payment]}
@@ -112,11 +117,16 @@ def _request_body(devnet: Devnet, route_id: str) -> Any:
         "faucet": {"address": key.address, "amount": "1000"},
         "move_clock": {"now_ms": prepared["until_ms"]},
     }
-    return bodies.get(route_id)
+    return bodies[route_id]
 
 
-def _record(devnet: Devnet, route_id: str, path: str, parameters: dict[str, Any]) -> Any:
-    client: mbi.Client = devnet.client
+def example_request(
+    devnet: Devnet, route_id: str, path: str, parameters: dict[str, Any]
+) -> tuple[str, Any]:
+    """Return a request that succeeds after :func:`make_history`, whose result is ``parameters``.
+
+    The request is its path with the query, and its body, which is None for a GET route.
+    """
     queries = {
         "search": "?q=alice",
         "find_anchor": f"?reference={INVOICE}",
@@ -126,9 +136,12 @@ def _record(devnet: Devnet, route_id: str, path: str, parameters: dict[str, Any]
     }
     resource = path.removeprefix("/v1").split("/")[1]
     target = path.format(id=parameters.get(resource), **parameters) + queries.get(route_id, "")
-    body = _request_body(devnet, route_id)
+    return target, _request_body(devnet, route_id)
+
+
+def _record(devnet: Devnet, target: str, body: Any) -> Any:
     if body is not None:
-        return _shorten(client.post(target, body))
+        return _shorten(devnet.client.post(target, body))
     with urlopen(devnet.urls[0] + target) as response:
         if response.headers.get_content_type() == "application/json":
             return _shorten(json.load(response))
@@ -146,12 +159,14 @@ def record_examples(document: Schema) -> None:
     outdated = [route_id for route_id in routes if route_id not in recorded]
     if outdated:
         with Devnet(validators=4) as devnet:
-            parameters = _make_history(devnet)
+            parameters = make_history(devnet)
             # The routes that change the chain come last, so that all others show the same history.
             outdated.sort(key=lambda route_id: route_id in REQUEST_EXAMPLES)
             for route_id in outdated:
                 path, _ = routes[route_id]
-                recorded[route_id] = _record(devnet, route_id, path, parameters)
+                recorded[route_id] = _record(
+                    devnet, *example_request(devnet, route_id, path, parameters)
+                )
     # One line per route keeps the file short, and lets changes to different routes be merged.
     lines = [f'"{route_id}": {json.dumps(recorded[route_id])}' for route_id in sorted(recorded)]
     EXAMPLES_PATH.write_text("{\n" + ",\n".join(lines) + "\n}\n")

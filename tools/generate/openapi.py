@@ -1,30 +1,26 @@
 """Generates the OpenAPI 3.1 document from the route functions and their types.
 
-The document is designed for client code generators: every struct is a named schema, every union of
-structs has a discriminator, and every integer has a format. Descriptions come from docstrings.
+Descriptions come from docstrings, and :mod:`tools.generate.json_schemas` converts the types.
 """
 
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
-from enum import IntEnum
 from importlib import metadata
 from pathlib import Path
-from types import NoneType
-from typing import Annotated, Any, Final, Literal, NewType, get_args, get_origin, get_type_hints
+from typing import Any, Final, get_args, get_type_hints
 
 from aiohttp import web
 from msgspec import Struct
-from msgspec.structs import fields
 
 from ledger.json_codec import field_types, union_members
-from ledger.records import Record
-from ledger.values import Address, Amount, Height, Nonce, Wire, name_of
+from ledger.values import Address, Height
 from node.http import server  # noqa: F401 - importing the server registers the routes
 from node.http.periods import TIME_FORMATS, EndTime, Moment, StartTime
 from node.http.problems import ProblemDocument
-from node.http.routes.blocks import BlockReference
-from node.http.routes.events import TOPIC_PATTERNS, TOPICS_MAX, Topics
+from node.http.routes.blocks import Block, BlockReference
+from node.http.routes.consensus import Consensus
+from node.http.routes.events import TOPIC_PATTERNS, TOPICS_MAX, Topics, events
 from node.http.routes.schema import schema as schema_route
 from node.http.routes.submission import submit_transaction
 from node.http.routing import (
@@ -35,18 +31,14 @@ from node.http.routing import (
     PAGE_ITEMS,
     PAGE_ITEMS_MAX,
     ROUTES,
-    JsonResponse,
-    KeyedRecord,
-    Page,
-    Parser,
-    ResponseModel,
     Route,
 )
-from tools.generate.docstrings import class_description, field_description, route_documentation
+from node.http.stream_models import AliveMessage, LaggedMessage
+from node.http.transaction_models import Transaction
+from tools.generate.docstrings import route_documentation
+from tools.generate.json_schemas import Schema, SchemaBuilder, describe
 from tools.generate.vectors import transactions
 from tools.generate.wire_schema import WireSchema
-
-Schema = dict[str, Any]
 
 EXAMPLES_PATH: Final = Path(__file__).with_name("api_examples.json")
 """The example responses by route function name, which ``tools.generate.api_examples`` records."""
@@ -133,6 +125,24 @@ PARAMETER_DESCRIPTIONS: Final[dict[Any, str]] = {
 }
 """The description of a parameter by its type, unless the route's docstring gives one."""
 
+HEADERS: Final = {
+    HEIGHT_HEADER: (int, "The node's height. The response reflects no block after this one."),
+    "Retry-After": (int, "The number of seconds to wait before retrying the request."),
+    "X-Request-Id": (str, "The same as the error's `request_id`."),
+    "Location": (str, "The transaction's URL, relative to that of the request."),
+    "Content-Disposition": (str, "The name under which to save the file."),
+}
+"""The type and the description of each response header."""
+SUCCESS_HEADERS: Final = {
+    "submit_transaction": ("Location",),
+    "submit_batch": ("Retry-After",),
+    "account_statement_csv": ("Content-Disposition",),
+}
+"""The headers that a route's success can have beside the height, by function name."""
+STREAM_DATA_TYPES: Final = (Block, Transaction, Consensus, AliveMessage, LaggedMessage)
+"""The data of the event stream's messages, apart from the ledger's events."""
+FILE_SCHEMA: Final = {"type": "string", "format": "binary"}
+
 _PAYMENT: Final = transactions()["transactions"][0]
 """A signed payment from the test vectors. It is well-formed, but belongs to another chain."""
 _SIGNER: Final = _PAYMENT["json"]["signers"][0]
@@ -153,19 +163,6 @@ REQUEST_EXAMPLES: Final = {
     "move_clock": {"now_ms": 1_924_992_000_000},
 }
 """An example body for each POST route, by function name."""
-
-_DECIMAL_SCHEMA: Final = {"type": "string", "pattern": "^[0-9]+$"}
-_SCALAR_SCHEMAS: Final[dict[Any, Schema]] = {
-    Address: {"type": "string", "pattern": "^mbi1[02-9ac-hj-np-z]+$"},
-    Amount: _DECIMAL_SCHEMA,
-    Nonce: _DECIMAL_SCHEMA,
-    bytes: {"type": "string", "pattern": "^[0-9a-f]*$"},
-    bool: {"type": "boolean"},
-    int: {"type": "integer", "format": "int64"},
-    float: {"type": "number", "format": "double"},
-    str: {"type": "string"},
-    Any: {},
-}
 
 
 class SignedTransaction(Struct):
@@ -220,13 +217,13 @@ def _operation(route: Route, schemas: SchemaBuilder, example: Any) -> Schema:
         "operationId": route.function.__name__,
         "tags": [_resource_of(route.path)],
         "summary": documentation.summary,
-        **_description(documentation.description),
+        **describe(documentation.description),
         "parameters": list(_parameters(route, documentation.arguments, schemas)),
         "responses": _responses(route, schemas, example),
     }
     if route.method == "POST":
         operation["requestBody"] = {
-            **_description(documentation.arguments.get("body", "")),
+            **describe(documentation.arguments.get("body", "")),
             "required": True,
             "content": _request_content(route, schemas),
         }
@@ -250,7 +247,7 @@ def _parameters(
             "in": "path" if name in path_parameters else "query",
             "required": parameter.is_required,
             "schema": schemas.schema_for(annotation),
-            **_description(description),
+            **describe(description),
         }
     if route.is_paginated:
         for name, description in PAGE_PARAMETERS.items():
@@ -281,217 +278,57 @@ def _request_content(route: Route, schemas: SchemaBuilder) -> Schema:
         raise LookupError(f"add a body for {name} to REQUEST_EXAMPLES in {__file__}")
     example = REQUEST_EXAMPLES[name]
     content: Schema = {JSON_TYPE: {"schema": schemas.schema_for(body_type), "example": example}}
-    if body_type in (
-        SignedTransaction,
-        list[bytes],
-    ):  # Encoded transactions need not be wrapped in JSON.
-        content[MSGPACK_TYPE] = {"schema": {"type": "string", "format": "binary"}}
+    # Encoded transactions need not be wrapped in JSON.
+    if body_type in (SignedTransaction, list[bytes]):
+        content[MSGPACK_TYPE] = {"schema": FILE_SCHEMA}
     return content
 
 
 def _responses(route: Route, schemas: SchemaBuilder, example: Any) -> Schema:
-    # The node serves the wire schema from a file, so its route does not know the type.
-    return_type = WireSchema if route.function is schema_route else route.return_type
-    is_untyped = return_type in (web.Response, web.StreamResponse)
-    media = {} if is_untyped else {"schema": schemas.schema_for(return_type)}
+    media = {"schema": _response_schema(route, schemas)}
     if route.summary_type is not None:
         item_type = get_args(route.return_type)[0]  # The route returns a `Page[item_type]`.
         schemas.add_page_summary(item_type, route.summary_type)
-    content = {route.media_type: media}
-    height_header = {
-        "description": "The node's height. The response reflects no block after this one.",
-        "schema": schemas.schema_for(int),
-    }
-    headers = {HEIGHT_HEADER: height_header}
-    content_with_example = {
-        route.media_type: media if example is None else {**media, "example": example}
-    }
+    headers = _headers(schemas, HEIGHT_HEADER, *SUCCESS_HEADERS.get(route.function.__name__, ()))
+    media_with_example = media if example is None else {**media, "example": example}
     responses: Schema = {
         "200": {
             "description": "The request succeeded.",
             "headers": headers,
-            "content": content_with_example,
+            "content": {route.media_type: media_with_example},
         }
     }
     if route.function is submit_transaction:
         responses["202"] = {
             "description": "The transaction was accepted, but its outcome is not known yet.",
             "headers": headers,
-            "content": content,
+            "content": {route.media_type: media},
         }
-    retry_after = {
-        "description": "The number of seconds to wait before retrying the request.",
-        "schema": schemas.schema_for(int),
-    }
     responses["default"] = {
         "description": "The request failed. The `code` field identifies the error.",
-        "headers": {**headers, "Retry-After": retry_after},
+        "headers": _headers(schemas, HEIGHT_HEADER, "Retry-After", "X-Request-Id"),
         "content": {"application/problem+json": {"schema": schemas.schema_for(ProblemDocument)}},
     }
     return responses
 
 
-def _description(text: str) -> Schema:
-    return {"description": text} if text else {}
+def _response_schema(route: Route, schemas: SchemaBuilder) -> Schema:
+    """Return the schema of a success. A route that builds its own response declares no type."""
+    if route.function is schema_route:
+        return schemas.schema_for(WireSchema)
+    if route.function is events:
+        others = map(schemas.schema_for, STREAM_DATA_TYPES)
+        return schemas.add("StreamData", {"anyOf": [schemas.event_message(), *others]})
+    if route.return_type not in (web.Response, web.StreamResponse):
+        return schemas.schema_for(route.return_type)
+    if route.media_type == JSON_TYPE:
+        return schemas.schema_for(dict[str, Any])
+    return schemas.schema_for(str) if route.media_type == "text/plain" else FILE_SCHEMA
 
 
-class SchemaBuilder:
-    """Converts Python types to JSON Schemas, and collects the named schemas that they refer to."""
-
-    def __init__(self, request_types: set[type[Struct]]) -> None:
-        self._request_types = request_types
-        """The structs that can appear in a request."""
-        self.components: dict[str, Schema] = {}
-        """The named schemas, for the ``components`` section of the document."""
-
-    def schema_for(self, annotation: Any) -> Schema:
-        """Return the schema of a type's JSON form."""
-        origin = get_origin(annotation)
-        arguments = get_args(annotation)
-        if origin is Annotated:
-            base_type, marker, *_ = arguments
-            # A custom parser may accept text that the Python type does not suggest, such as a date
-            # for an int. Its parameter is therefore documented as a string, unless it is a float.
-            is_custom_text = isinstance(marker, Parser) and base_type is not float
-            return self.schema_for(str if is_custom_text else base_type)
-        if annotation in _SCALAR_SCHEMAS:
-            return _SCALAR_SCHEMAS[annotation]
-        if isinstance(annotation, NewType):
-            return self.schema_for(annotation.__supertype__)
-        if origin is Literal:
-            return {"type": "string", "enum": list(arguments)}
-        if origin in (KeyedRecord, JsonResponse):  # These wrappers do not appear in the JSON.
-            return self.schema_for(arguments[0])
-        if origin is Page:
-            return self._page(arguments[0])
-        if origin in (tuple, list):
-            return {"type": "array", "items": self.schema_for(arguments[0])}
-        if origin is dict:
-            return {"type": "object", "additionalProperties": self.schema_for(arguments[1])}
-        members = union_members(annotation)  # The list omits None, and is empty for a non-union.
-        if len(members) == 1:  # The type is `X | None`.
-            return self._nullable(members[0])
-        if str in members:
-            # A discriminator needs a `type` property in every member, and a string has none.
-            return {"anyOf": [self.schema_for(member) for member in members]}
-        if members and type(None) in arguments:
-            return {"anyOf": [self._tagged_union(members), {"type": "null"}]}
-        if members:
-            return self._tagged_union(members)
-        if issubclass(annotation, IntEnum):
-            return {"type": "string", "enum": [member.name.lower() for member in annotation]}
-        return self._struct(annotation)
-
-    def _struct(self, struct_type: type[Struct], tag: str | None = None) -> Schema:
-        """Return a reference to a struct's schema.
-
-        If the struct is a member of a union, ``tag`` is the value of its ``type`` property.
-        """
-        name = struct_type.__name__
-        if name in self.components:
-            return _reference(name)
-        properties: dict[str, Schema] = {}
-        if tag is not None:
-            # Code generators for Go and Java validate an enum only if it is a named schema. The tag
-            # is therefore a named enum, so that the generated code can distinguish the members of
-            # a union without extra generator options.
-            properties["type"] = self._add(f"{name}Type", {"type": "string", "enum": [tag]})
-        if issubclass(struct_type, Record):
-            # A state record stores some fields only in its database key. Its JSON includes them.
-            for field, annotation in struct_type.key_only_fields:
-                properties[field] = self.schema_for(annotation)
-        for field, annotation in field_types(struct_type).items():
-            description = field_description(struct_type, field)
-            properties[field] = self.schema_for(annotation) | _description(description)
-
-        # A response has every field, but a request may omit some. A struct that appears in both,
-        # such as an operation, has one schema, so that a client can send what it has read.
-        omissible = _omissible_fields(struct_type) if struct_type in self._request_types else []
-        required = [field for field in properties if field not in omissible]
-        schema = {
-            "type": "object",
-            "description": class_description(struct_type),
-            "properties": properties,
-            "required": required,
-        }
-        return self._add(name, schema)
-
-    def _nullable(self, annotation: Any) -> Schema:
-        schema = self.schema_for(annotation)
-        if "type" not in schema or "enum" in schema:
-            return {"anyOf": [schema, {"type": "null"}]}
-        nullable = {**schema, "type": [schema["type"], "null"]}
-        nullable.pop("pattern", None)  # A generated client would also apply the pattern to null.
-        return nullable
-
-    def _tagged_union(self, members: list[Any]) -> Schema:
-        references = {name_of(member): self._struct(member, name_of(member)) for member in members}
-        discriminator = {
-            "propertyName": "type",
-            "mapping": {tag: reference["$ref"] for tag, reference in references.items()},
-        }
-        # The union is named after the members' base class, such as Operation. Wire is too general
-        # to be a name, so a union of its direct subclasses A and B is named "AOrB".
-        base = members[0].__base__
-        name = "Or".join(member.__name__ for member in members) if base is Wire else base.__name__
-        return self._add(name, {"oneOf": list(references.values()), "discriminator": discriminator})
-
-    def _page(self, item_type: Any) -> Schema:
-        if get_origin(item_type) is KeyedRecord:
-            (item_type,) = get_args(item_type)
-        properties = {
-            "items": self.schema_for(list[item_type]),
-            "next_cursor": {
-                **self.schema_for(str | None),
-                "description": (
-                    "The `cursor` for the next page, or null on the last page. A page before the "
-                    "last one can have fewer than `limit` items, or none."
-                ),
-            },
-            "first_height": {
-                **self.schema_for(int),
-                "description": (
-                    "The first height that this node retains. If it is above 0, lists of blocks "
-                    "and transactions omit the earlier history."
-                ),
-            },
-            "latest_height": {
-                **self.schema_for(int),
-                "description": (
-                    "The height of the latest block that this node could list when it chose the "
-                    "items. A detail such as an order's outcome can be more recent."
-                ),
-            },
-        }
-        schema = {"type": "object", "properties": properties, "required": list(properties)}
-        return self._add(f"{item_type.__name__}Page", schema)
-
-    def add_page_summary(self, item_type: type, summary_type: type[ResponseModel]) -> None:
-        """Add the fields of a summary to the existing schema of a page of ``item_type``.
-
-        A *summary* holds the extra fields that some routes return beside a page's items.
-        """
-        page = self.components[f"{item_type.__name__}Page"]
-        for field, annotation in field_types(summary_type).items():
-            description = field_description(summary_type, field)
-            page["properties"][field] = self.schema_for(annotation) | _description(description)
-            page["required"].append(field)
-
-    def _add(self, name: str, schema: Schema) -> Schema:
-        """Store a named schema and return a reference to it."""
-        self.components[name] = schema
-        return _reference(name)
-
-
-def _omissible_fields(struct_type: type[Struct]) -> list[str]:
-    """Return the fields that have a default or can be null (see ``ledger.json_codec``)."""
-    annotations = field_types(struct_type)
-    return [
-        field.name
-        for field in fields(struct_type)
-        if not field.required or NoneType in get_args(annotations[field.name])
-    ]
-
-
-def _reference(name: str) -> Schema:
-    return {"$ref": f"#/components/schemas/{name}"}
+def _headers(schemas: SchemaBuilder, *names: str) -> Schema:
+    headers = {}
+    for name in names:
+        value_type, description = HEADERS[name]
+        headers[name] = {"description": description, "schema": schemas.schema_for(value_type)}
+    return headers

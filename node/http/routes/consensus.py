@@ -10,7 +10,7 @@ from ledger.validators import Chamber, Validator, Vote
 from ledger.values import PublicKey
 from node.health.readiness import Health, State
 from node.health.voters import Voters
-from node.http.routing import ResponseModel, get
+from node.http.routing import ItemList, ResponseModel, get
 from node.http.transaction_models import organisation_name
 from node.node import Node
 
@@ -159,9 +159,9 @@ async def consensus(node: Node) -> Consensus:
 
 
 @get("/v1/validators")
-async def validators(node: Node) -> dict[str, tuple[ValidatorStatus, ...]]:
+async def validators(node: Node) -> ItemList[ValidatorStatus]:
     """List the current validators."""
-    return {"items": _validator_statuses(node, node.readiness.assess())}
+    return ItemList(_validator_statuses(node, node.readiness.assess()))
 
 
 @get("/v1/parameters")
@@ -171,7 +171,7 @@ async def parameters(node: Node) -> Parameters:
 
 
 @get("/v1/evidence")
-async def evidence(node: Node) -> dict[str, list[Equivocation]]:
+async def evidence(node: Node) -> ItemList[Equivocation]:
     """List the evidence that this node has of validators signing contradictory votes."""
     items = [
         Equivocation(
@@ -183,7 +183,7 @@ async def evidence(node: Node) -> dict[str, list[Equivocation]]:
         )
         for vote_pair, accused in node.evidence.cases()
     ]
-    return {"items": items}
+    return ItemList(items)
 
 
 def _validator_statuses(node: Node, health: Health) -> tuple[ValidatorStatus, ...]:

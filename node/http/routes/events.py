@@ -36,8 +36,6 @@ from aiohttp import web
 
 from ledger.block import BLOCK_TRANSACTIONS_MAX
 from ledger.errors import LedgerError
-from ledger.instruments.assets import Minted
-from ledger.instruments.transfers import Transferred
 from ledger.registry import event_accounts, event_objects
 from ledger.values import Height, format_address, name_of, parse_address
 from node.http.event_ids import (
@@ -54,6 +52,7 @@ from node.http.problems import COMMON_HEADERS, InvalidParameter
 from node.http.routes.blocks import Block, describe_block
 from node.http.routes.consensus import Consensus, consensus
 from node.http.routing import TEXT_CHARACTERS_MAX, Parser, get, serializer_for
+from node.http.stream_models import PAYMENT_EVENTS, AliveMessage, LaggedMessage
 from node.http.topics import ID_VALIDATORS
 from node.http.transaction_models import Transaction, final_transactions
 from node.node import Node
@@ -183,9 +182,11 @@ async def events(
 ) -> web.StreamResponse:
     """Stream final blocks, transactions and ledger events as Server-Sent Events.
 
-    The type of a message is `block`, `transaction`, `consensus`, or the type of a ledger event. The
-    data of a ledger event includes its `transaction` and `height`. The events `transferred` and
-    `minted` also have the transaction's `memo`, which is null if it is empty.
+    The response does not end, so read it line by line, and not with a generated method that waits
+    for the whole body. Its schema describes the JSON in the line `data` of one message. The line
+    `event` has the message's type: `block`, `transaction`, `consensus`, or the type of a ledger
+    event. The data of a ledger event is an `EventMessage`, which adds its `transaction` and
+    `height`. The events `transferred` and `minted` also have the transaction's `memo`.
 
     The stream also sends an `alive` message at the start and then every 3 seconds. The `height` in
     that message is the last block that the stream has covered completely. A client that falls too
@@ -256,9 +257,8 @@ async def _stream_messages(
     heartbeat_due_s = monotonic()
     while node.runner.halt_reason is None:
         if monotonic() >= heartbeat_due_s:
-            yield _encode_message(
-                event_id_at(node, after), "alive", {"height": after.completed_height}
-            )
+            alive = AliveMessage(height=Height(after.completed_height))
+            yield _encode_message(event_id_at(node, after), "alive", alive)
             heartbeat_due_s = monotonic() + HEARTBEAT_INTERVAL_S
         # Without this, a long run of blocks with no matching item would block the event loop.
         await asyncio.sleep(0)
@@ -274,7 +274,7 @@ async def _stream_messages(
             await _wait_for_block(node, min(POLL_INTERVAL_S, heartbeat_due_s - monotonic()))
         elif has_caught_up and blocks_behind > LAG_BLOCKS_MAX:
             cursor = event_id_at(node, after)
-            yield _encode_message(cursor, "lagged", {"resume_from": cursor})
+            yield _encode_message(cursor, "lagged", LaggedMessage(resume_from=cursor))
             return
         else:
             # A stream that keeps up reads every slice of the latest block. That is cheap, because
@@ -443,13 +443,13 @@ def _transaction_items(
         account_topics = {f"account:{format_address(address)}" for address in event_accounts(event)}
         topics = {"events", f"event:{event_type}", *event_objects(event), *account_topics}
         event_position = position._replace(event=index)
+        # These are the fields of EventOrigin. A dict is faster than serializing that struct.
         event_data = {
             "transaction": transaction_id,
             "height": position.height,
             **data["events"][index],
         }
-        # Other events get no memo. A stranger can cause a delivery, and would choose its memo.
-        if isinstance(event, Transferred | Minted):
+        if isinstance(event, PAYMENT_EVENTS):
             event_data["memo"] = data["memo"]
         yield FeedItem(
             position=event_position,
@@ -458,6 +458,6 @@ def _transaction_items(
         )
 
 
-def _encode_message(message_id: str, message_type: str, data: dict[str, Any]) -> bytes:
+def _encode_message(message_id: str, message_type: str, data: object) -> bytes:
     fields = f"id: {message_id}\nevent: {message_type}\n".encode()
     return fields + b"data: " + _encode_json(data) + b"\n\n"

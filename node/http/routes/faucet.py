@@ -18,7 +18,7 @@ from node.core.clock import now_ms
 from node.http.problems import InvalidBody, NotFound
 from node.http.request_body import json_body
 from node.http.routes.submission import rejection_problem, submit_for_client, wait_for_outcome
-from node.http.routing import ResponseModel, get, post
+from node.http.routing import ItemList, ResponseModel, get, post
 from node.http.transaction_models import Outcome
 from node.node import Node
 
@@ -119,10 +119,10 @@ class DevelopmentAccount(ResponseModel):
 
 
 @get("/dev/accounts")
-async def known_accounts(node: Node) -> dict[str, list[DevelopmentAccount]]:
+async def known_accounts(node: Node) -> ItemList[DevelopmentAccount]:
     """List the test accounts of a development network."""
     if not node.genesis.dev:
         raise NotFound("this route exists only on development networks")
     names = node.home.config.http.names
     accounts = [DevelopmentAccount(name=name, address=address) for address, name in names.items()]
-    return {"items": accounts}
+    return ItemList(accounts)

@@ -9,7 +9,7 @@ from aiohttp import web
 
 from node import PACKAGE
 from node.http.problems import COMMON_HEADERS, NotFound, ProblemKind, problem_kinds
-from node.http.routing import JSON_TYPE, get
+from node.http.routing import JSON_TYPE, ItemList, get
 from node.node import Node
 
 
@@ -35,9 +35,9 @@ def _json_file(name: str) -> web.Response:
 
 
 @get("/v1/problems")
-async def problems(node: Node) -> dict[str, list[ProblemKind]]:
+async def problems(node: Node) -> ItemList[ProblemKind]:
     """List all error codes with their explanations."""
-    return {"items": list(problem_kinds().values())}
+    return ItemList(list(problem_kinds().values()))
 
 
 @get("/v1/problems/{code}")

@@ -17,7 +17,7 @@ from node.http.collector import render_metrics
 from node.http.limits.connection import CONNECTION_TABLE
 from node.http.middleware import start_stream
 from node.http.problems import COMMON_HEADERS, NotReady
-from node.http.routing import JSON_TYPE, ResponseModel, get
+from node.http.routing import JSON_TYPE, ItemList, ResponseModel, get
 from node.node import Node
 
 VERSION: Final = metadata.version("mbi-node")
@@ -132,14 +132,20 @@ def _read_chunk(path: Path, offset: int) -> bytes:
         return file.read(GENESIS_CHUNK_BYTES)
 
 
+class Liveness(ResponseModel):
+    """The response of a process that is responsive."""
+
+    status: Literal["alive"]
+
+
 @get("/healthz")
-async def health(node: Node) -> dict[str, str]:
+async def health(node: Node) -> Liveness:
     """Liveness probe. Returns 200 while the process is responsive.
 
     It also succeeds if the node has halted after a safety violation, or if too few validators are
     online to form a quorum. A restart would fix neither problem.
     """
-    return {"status": "alive"}
+    return Liveness(status="alive")
 
 
 class ReadinessReport(ResponseModel):
@@ -259,7 +265,7 @@ class Peer(ResponseModel):
 
 
 @get("/v1/peers")
-async def peers(node: Node) -> dict[str, list[Peer]]:
+async def peers(node: Node) -> ItemList[Peer]:
     """List this node's peers, including those that are not connected."""
     items = [
         Peer(
@@ -279,7 +285,7 @@ async def peers(node: Node) -> dict[str, list[Peer]]:
         )
         for peer in node.network.peers()
     ]
-    return {"items": items}
+    return ItemList(items)
 
 
 # --- Recent throughput and latency ----------------------------------------------------------------

@@ -45,6 +45,7 @@ from node.http.problems import (
 from node.http.request_body import media_type_of, read_body, read_json
 from node.http.routing import (
     MSGPACK_TYPE,
+    ItemList,
     JsonResponse,
     Seconds,
     post,
@@ -168,7 +169,7 @@ async def submit_batch(
     body: list[bytes],
     wait: Literal["finalized"] | None = None,
     timeout: Seconds | None = None,
-) -> JsonResponse[dict[str, list[Outcome]]]:
+) -> JsonResponse[ItemList[Outcome]]:
     """Submit up to 1,000 signed transactions.
 
     Each transaction is accepted or rejected on its own. The `items` of the response give the
@@ -362,10 +363,9 @@ def pruned_problem(node: Node) -> Pruned:
 
 def rejection_problem(rejection: Outcome | SubmitResult) -> Problem:
     """Return the error for a transaction that was rejected."""
-    extra = {"original_id": rejection.original_id.hex()} if rejection.original_id else {}
     return Problem(
         rejection.detail or "the transaction was rejected",
         code=rejection.code or "bad_request",
         retry_after_s=rejection.retry_after_s,
-        **extra,
+        original_id=rejection.original_id.hex() if rejection.original_id else None,
     )

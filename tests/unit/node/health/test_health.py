@@ -312,7 +312,7 @@ def test_an_observer_does_not_list_itself_in_a_full_report(monkeypatch: pytest.M
 
 async def test_a_peer_can_vote_only_on_its_own_word(observer: Node) -> None:
     async def able() -> set[bytes]:
-        return {peer.node_id for peer in (await peers(observer))["items"] if peer.can_vote}
+        return {peer.node_id for peer in (await peers(observer)).items if peer.can_vote}
 
     validator = members(observer)[0]
     connect(observer, validator, voting=keys([validator, OTHER_OBSERVER]))

@@ -112,6 +112,6 @@ def test_the_offset_of_a_peer_is_exported_and_logged_once_per_change(
 
 async def test_only_a_disconnected_peer_has_a_reason(node: Node) -> None:
     report(node, OBSERVERS[:1])
-    items = (await peers(node))["items"]
+    items = (await peers(node)).items
     assert [peer.reason for peer in items if peer.connected] == [None]
     assert all(peer.reason for peer in items if not peer.connected)

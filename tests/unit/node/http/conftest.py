@@ -21,7 +21,9 @@ from node.node import Node
 from tests.cluster.api import Api, Response
 from tests.cluster.cluster import free_port
 from tests.support.node import in_a_thread
+from tests.support.openapi import Exchange, check_exchange
 from tests.support.wallet import Wallet
+from tests.unit.node.http.recording import recorded_exchanges
 from tests.unit.waiting import DEADLINE_S, wait_until
 
 JSON = {"Content_Type": "application/json"}
@@ -73,6 +75,15 @@ class Served:
             while data := connection.recv(65536):
                 received += data
         return received
+
+
+@pytest.fixture(autouse=True)
+def exchanges() -> Iterator[list[Exchange]]:
+    """Fail the test if a node sends a response that the OpenAPI document does not declare."""
+    with recorded_exchanges() as recorded:
+        yield recorded
+    for exchange in recorded:
+        check_exchange(exchange)
 
 
 @pytest.fixture(scope="package")

@@ -1,20 +1,14 @@
-"""Every route responds as the OpenAPI document describes, and rejects invalid parameters."""
+"""Every route pages through its items, and rejects invalid parameters."""
 
-import json
 from base64 import urlsafe_b64decode, urlsafe_b64encode
-from collections.abc import Iterator
 from typing import Any, Final
 from unittest.mock import patch
 from urllib.request import urlopen
 
 import pytest
-from jsonschema import Draft202012Validator
 
-from ledger.errors import InvalidField
 from ledger.genesis import parse_genesis
-from ledger.json_codec import codec_for, operation_to_json
-from ledger.registry import AnyOperation
-from ledger.values import format_address, name_of
+from ledger.values import format_address
 from node.core.clock import now_ms
 from node.http.problems import problem_kinds
 from node.http.routes.blocks import epochs
@@ -22,19 +16,12 @@ from node.http.routing import PageRequest
 from tests.support.chain import Chain
 from tests.support.genesis import make_network
 from tests.support.node import make_observer
+from tests.support.openapi import DOCUMENT
 from tests.support.wallet import operation
 from tests.unit.node.http.conftest import Served
-from tools.generate import vectors
-from tools.generate.__main__ import OPENAPI_PATH
-from tools.generate.api_examples import example_errors, routes_with_text
-from tools.generate.openapi import EXAMPLES_PATH
 
-DOCUMENT: Final = json.loads(OPENAPI_PATH.read_bytes())
 GET_ROUTES: Final = {
     path: methods["get"] for path, methods in DOCUMENT["paths"].items() if "get" in methods
-}
-POST_ROUTES: Final = {
-    path: methods["post"] for path, methods in DOCUMENT["paths"].items() if "post" in methods
 }
 PAGINATED_PATHS: Final = [
     path
@@ -42,118 +29,12 @@ PAGINATED_PATHS: Final = [
     if any(parameter["name"] == "limit" for parameter in route["parameters"])
 ]
 STREAM_PATH: Final = "/v1/events"
-NOT_FOUND_PATHS: Final = (
-    "/v1/settlements/{id}",
-    "/v1/anchors/{address}",
-    "/v1/idempotency-keys/{address}",
-)
-"""Routes that return 404 here, because the examples name no settlement, anchor or used key."""
-
-
-def assert_matches_schema(schema: Any, value: Any) -> None:
-    """Assert that a value matches a schema from the OpenAPI document."""
-    complete = {**schema, "components": DOCUMENT["components"]}
-    assert [
-        error.message[:300] for error in Draft202012Validator(complete).iter_errors(value)
-    ] == []
 
 
 def example_url(served: Served, path: str) -> str:
     """Fill the parameters of a path with the ids of objects that exist."""
-    parameters = {"block": "1", "address": served.bob, "kind": "asset"}
-    parameters |= {"code": "expired", "key": "05", "id": "issuer"}
-    parameters["document"] = served.payment
-    parameters["register"] = "gov-2/LAND"
-    if "/assets/" in path or "/history/" in path:
-        parameters["id"] = "issuer%2FMYR"
-    if "/transactions/" in path or "/settlements/" in path:
-        parameters["id"] = served.payment
-    queries = {"/v1/search": "?q=alice", "/v1/anchors/{address}": "?reference=none"}
-    queries["/v1/idempotency-keys/{address}"] = "?key=none"
-    return path.format(**parameters) + queries.get(path, "")
-
-
-@pytest.mark.parametrize("path", [path for path in GET_ROUTES if path != STREAM_PATH])
-def test_response_matches_its_openapi_schema(served: Served, path: str) -> None:
-    response = served.api.request("GET", example_url(served, path))
-    documented = GET_ROUTES[path]["responses"]["default" if path in NOT_FOUND_PATHS else "200"]
-    assert response.status == (404 if path in NOT_FOUND_PATHS else 200), response.body[:300]
-    ((media_type, content),) = documented["content"].items()
-    assert response.content_type == media_type
-    if "schema" in content:
-        assert_matches_schema(content["schema"], response.document)
-
-
-def test_every_example_response_matches_its_schema() -> None:
-    """Run ``python -m tools.generate`` to update the examples."""
-    routes = routes_with_text(DOCUMENT)
-    errors = {
-        route_id: example_errors(DOCUMENT, content) for route_id, (_, content) in routes.items()
-    }
-    assert {route_id: found for route_id, found in errors.items() if found} == {}
-    assert json.loads(EXAMPLES_PATH.read_bytes()).keys() == routes.keys()
-
-
-@pytest.mark.parametrize("path", POST_ROUTES)
-def test_example_request_matches_its_schema(path: str) -> None:
-    content = POST_ROUTES[path]["requestBody"]["content"]["application/json"]
-    assert_matches_schema(content["schema"], content["example"])
-
-
-def test_example_request_to_prepare_is_accepted(served: Served) -> None:
-    path = "/v1/transactions/prepare"
-    example = POST_ROUTES[path]["requestBody"]["content"]["application/json"]["example"]
-    assert served.post(path, example).status == 200
-
-
-def without_one_field(value: Any) -> Iterator[Any]:
-    """Yield the copies of a JSON value that lack one field, at any depth."""
-    if isinstance(value, dict):
-        for name in value:
-            yield {other: item for other, item in value.items() if other != name}
-            yield from ({**value, name: item} for item in without_one_field(value[name]))
-    elif isinstance(value, list) and value:
-        yield from ([item, *value[1:]] for item in without_one_field(value[0]))
-
-
-def test_schema_requires_exactly_the_fields_of_an_operation_that_the_node_requires() -> None:
-    schemas = DOCUMENT["components"]["schemas"]
-    for case in vectors.OPERATIONS:
-        reference = schemas["Operation"]["discriminator"]["mapping"][name_of(type(case))]
-        validator = Draft202012Validator({"$ref": reference, "components": DOCUMENT["components"]})
-        for request in without_one_field(operation_to_json(case)):
-            try:
-                codec_for(AnyOperation).read(request, "$")
-            except InvalidField:
-                assert not validator.is_valid(request), request
-            else:
-                assert validator.is_valid(request), request
-
-
-def test_openapi_document_is_usable_by_code_generators() -> None:
-    """Operation ids are unique, path parameters are declared, and all references resolve."""
-    operations = [route for methods in DOCUMENT["paths"].values() for route in methods.values()]
-    assert len({route["operationId"] for route in operations}) == len(operations)
-    for path, methods in DOCUMENT["paths"].items():
-        parameters = {part[1:-1] for part in path.split("/") if part.startswith("{")}
-        for method in methods.values():
-            named = {item["name"] for item in method["parameters"] if item["in"] == "path"}
-            assert named == parameters, path
-    used = {text.split('"')[0] for text in json.dumps(DOCUMENT).split("#/components/schemas/")[1:]}
-    assert used <= DOCUMENT["components"]["schemas"].keys()
-    returning_202 = [route["operationId"] for route in operations if "202" in route["responses"]]
-    assert returning_202 == ["submit_transaction"]
-
-
-def test_every_route_and_parameter_has_a_description() -> None:
-    for path, methods in DOCUMENT["paths"].items():
-        for route in methods.values():
-            assert route["summary"].endswith("."), path
-            assert "Args:" not in route.get("description", ""), path
-            undescribed = [
-                item["name"] for item in route["parameters"] if "description" not in item
-            ]
-            assert undescribed == [], path
+    parameters = {"block": "1", "address": served.bob, "kind": "asset", "id": "issuer%2FMYR"}
+    return path.format(**parameters, document=served.payment, register="gov-2/LAND")
 
 
 def test_genesis_is_served_from_disk_without_serializing_it(served: Served) -> None:
@@ -161,18 +42,6 @@ def test_genesis_is_served_from_disk_without_serializing_it(served: Served) -> N
     with patch("ledger.genesis.record_to_json", side_effect=AssertionError):
         response = served.api.request("GET", "/v1/genesis")
     assert parse_genesis(response.body) == served.node.genesis
-
-
-def test_union_members_have_a_named_enum_as_discriminator() -> None:
-    """Code generators for Go and Java validate only named enumerations."""
-    schemas = DOCUMENT["components"]["schemas"]
-    unions = [
-        schema["discriminator"]["mapping"] for schema in schemas.values() if "oneOf" in schema
-    ]
-    assert len(unions) >= 2
-    for tag, reference in (item for mapping in unions for item in mapping.items()):
-        kind = schemas[reference.rpartition("/")[2]]["properties"]["type"]
-        assert schemas[kind["$ref"].rpartition("/")[2]]["enum"] == [tag]
 
 
 @pytest.mark.parametrize("path", PAGINATED_PATHS)
@@ -237,7 +106,6 @@ def test_invalid_request_returns_a_helpful_problem_document(
     assert (problem["code"], problem["status"]) == (code, response.status)
     assert expected_detail in problem["detail"]
     assert response.content_type == "application/problem+json"
-    assert_matches_schema(DOCUMENT["components"]["schemas"]["ProblemDocument"], problem)
 
 
 def test_cursor_from_another_list_is_rejected(served: Served) -> None:
