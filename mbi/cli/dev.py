@@ -78,7 +78,7 @@ def dev(
     with ExitStack() as cleanup:
         last_cleanup = cleanup.enter_context(ExitStack())
         if exit_with_parent:
-            cleanup.enter_context(terminate_with_parent())
+            cleanup.enter_context(terminate_with_parent(output.note))
         nodes = cleanup.enter_context(nodes_on_free_ports(options.plan_nodes, options.port))
         directory = Path(tempfile.mkdtemp(prefix=DEV_DIRECTORY_PREFIX))
         cleanup.callback(shutil.rmtree, directory, ignore_errors=True)
