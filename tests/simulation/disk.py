@@ -21,6 +21,8 @@ class Disk:
     random: Random
     damaged: set[bytes] = field(default_factory=set)
     """The keys whose checksums no longer match."""
+    intact_reads: int | None = None
+    """The number of reads before one that finds its record damaged, or None for no such read."""
     fails_next_write: bool = False
     survives_failure: bool | None = None
     """Whether a write that fails is stored nevertheless, or None to leave that to chance."""
@@ -39,8 +41,7 @@ class _FaultyStore(LevelDBStore):
     disk = Disk(Random(0))
 
     def get(self, key: bytes, /) -> bytes | None:
-        if self.disk.damaged:
-            self._check(key)
+        self._check(key)
         return super().get(key)
 
     def iterate(
@@ -63,7 +64,13 @@ class _FaultyStore(LevelDBStore):
         raise self._write_failure
 
     def _check(self, key: bytes) -> None:
-        if key in self.disk.damaged and current_process() is not None:
+        disk = self.disk
+        if current_process() is None:
+            return
+        if disk.intact_reads == 0:
+            disk.damaged.add(key)
+        disk.intact_reads = disk.intact_reads - 1 if disk.intact_reads else None
+        if key in disk.damaged:
             raise StoreCorrupt(self.path, f"the record {key.hex()}", "checksum mismatch")
 
 

@@ -83,8 +83,7 @@ class Faults:
         # Move the clocks to the latest time that a block may have, or no new block would be valid.
         world.clock_ms = self._latest_clock_ms
         for machine in world.honest.values():
-            if machine.disk.damaged:
-                machine.replace_disk()
+            self._repair(machine)
         outside = self._choose_outside() if self._options.outside_core else []
         self.core = tuple(index for index in world.honest if index not in outside)
         connected = [index for index in world.node_indexes if index not in outside]
@@ -225,17 +224,21 @@ class Faults:
         self._schedule(self._random.randint(1, 2_000), machine.boot)
 
     def _damage_disk(self) -> None:
-        """Corrupt an old record. The node stops when it reads that record."""
+        """Corrupt a record that the node will soon read. It would rarely read a random one."""
         machine = self.world.honest[self.world.names[self._options.disk_loss]]
         if self._has_lost_disk and machine.is_quarantined:
             return
-        machine.disk.damaged.add(self._random.choice(list(machine.image())))
+        machine.disk.intact_reads = self._random.randrange(30)
         self._has_lost_disk = True
-        self.world.count("bit flipped in an old record")
+        self.world.count("record damaged")
+        if self._random.random() < 0.3:
+            machine.kill("before it reads a damaged record")
+            machine.boot()
         self._schedule(self._random.randint(500, 3_000), self._repair, machine)
 
     def _repair(self, machine: Machine) -> None:
         """Replace a node's disk if it is still corrupt, as an operator would."""
+        machine.disk.intact_reads = None
         if machine.disk.damaged:
             machine.replace_disk()
 

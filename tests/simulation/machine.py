@@ -145,6 +145,7 @@ class Machine(Host):
         else:
             write_image(self.path / DATA, image)
         self.disk.damaged.clear()
+        self.disk.intact_reads = None
         self.durable_height = 0
         self._has_replaced_disk = True
 

@@ -112,6 +112,18 @@ def test_long_runs_pass_and_produce_each_of_their_situations() -> None:
     assert not missing
 
 
+@pytest.mark.campaign
+@pytest.mark.timeout(1800)
+def test_nodes_meet_their_damaged_records_while_they_run_and_while_they_start() -> None:
+    missing = {"crash on a corrupt record", "boot failed"}
+    for options in map(expand, range(10 * SEEDS)):
+        if missing and options.disk_damage and not options.is_long:
+            result = run(options)
+            assert result.invariant is None, explain(result)
+            missing -= result.faults.keys()
+    assert not missing
+
+
 # --- Mutants --------------------------------------------------------------------------------------
 
 
