@@ -6,6 +6,10 @@ Run ``python -m tests.simulation`` with these options::
     --seed 41 --trace           replay one seed and print its messages and faults
     --mutants --jobs 2          check that every injected bug is detected
 
+The summary adds up the figures of all seeds. Its ``kinds_of_seeds`` counts the seeds that switch on
+each option. A line of the trace begins with the virtual time in milliseconds, and names nodes by
+their index. It omits the fields of a message that are empty or 0.
+
 The exit code is 1 if a seed fails or a mutant is not detected.
 """
 
@@ -136,6 +140,11 @@ def main() -> int:
         parser.error("--trace needs --seed")
     if arguments.out is not None and (arguments.mutants or arguments.seed is not None):
         parser.error("--out saves the summary of --seeds; redirect the output instead")
+    if arguments.out is not None:
+        try:
+            arguments.out.open("a").close()
+        except OSError as error:
+            parser.error(f"--out cannot be written: {error}")
     if arguments.seed is not None:
         if not arguments.trace:
             logging.disable()

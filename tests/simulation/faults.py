@@ -94,7 +94,7 @@ class Faults:
         world.edge.heal(connected, self._options.delta_ms)
         for index in outside:
             if index in self._faulty_leaders:
-                world.count("faulty leader after healing")
+                world.count("faulty leader after healing", index)
             else:
                 self._disable_permanently(world.honest[index])
         for index in self.core:
@@ -141,7 +141,7 @@ class Faults:
             machine.kill("permanently")
         else:
             self.world.edge.isolate(machine.index)
-            self.world.count("isolated permanently")
+            self.world.count("isolated permanently", machine.index)
 
     # --- Individual faults ------------------------------------------------------------------------
 
@@ -176,18 +176,17 @@ class Faults:
         }[shape]
         chosen = {pair for pair in pairs if is_cut(pair)}
         world.edge.cut(chosen)
-        world.record(f"partition: {shape} {sorted(chosen)}")
-        world.count(f"partition: {shape}")
+        world.count(f"partition: {shape}", *sorted(chosen))
         if shape in ("split", "isolate") and random.random() < 0.5:
             world.count("disconnection")
             for pair in sorted(chosen):
                 world.set_connected(*pair, connected=False)
 
     def _clog(self) -> None:
-        routes = list(self.world.edge.routes.values())
-        for route in self._random.sample(routes, self._random.randint(1, 4)):
+        routes = list(self.world.edge.routes.items())
+        for pair, route in self._random.sample(routes, self._random.randint(1, 4)):
             route.clogged_until_s = self.world.bed.now_s + self._random.uniform(0.1, 4)
-            self.world.count("clogged route")
+            self.world.count("clogged route", pair)
 
     def _crash(self) -> None:
         machines = [self._random_machine()]
@@ -215,10 +214,10 @@ class Faults:
             return
         machine.kill("and loses its disk")
         if self._random.random() < 0.5:
-            self.world.count("disk wiped")
+            self.world.count("disk wiped", machine.index)
             machine.lose_disk()
         else:
-            self.world.count("old disk image restored")
+            self.world.count("old disk image restored", machine.index)
             machine.lose_disk(self._old_image)
         self._has_lost_disk = True
         self._schedule(self._random.randint(1, 2_000), machine.boot)
@@ -230,7 +229,7 @@ class Faults:
             return
         machine.disk.intact_reads = self._random.randrange(30)
         self._has_lost_disk = True
-        self.world.count("record damaged")
+        self.world.count("record will be damaged", machine.index)
         if self._random.random() < 0.3:
             machine.kill("before it reads a damaged record")
             machine.boot()
@@ -254,8 +253,9 @@ class Faults:
 
     def _slow_disk(self) -> None:
         longest_ms = self._random.randint(1, self._options.disk_slow_ms)
-        self._random_machine().hardware.job_s_max = longest_ms / 1000
-        self.world.count("disk slow")
+        machine = self._random_machine()
+        machine.hardware.job_s_max = longest_ms / 1000
+        self.world.count("disk slow", machine.index)
 
     def _fail_next_sync(self) -> None:
         machine = self._random_machine()
@@ -271,18 +271,20 @@ class Faults:
             machine.boot()
 
     def _skew_clock(self) -> None:
-        self._set_clock(self._random_machine(), self._options.clock_skew_ms)
-        self.world.count("clock jump")
+        machine = self._random_machine()
+        self._set_clock(machine, self._options.clock_skew_ms)
+        self.world.count("clock jump", machine.index)
 
     def _jump_an_hour(self) -> None:
         """Move the clock of one node, or the clocks of all nodes, by an hour."""
         jump_ms = self._random.choice((-HOUR_MS, HOUR_MS))
         if self._random.random() < 0.5:
-            self._random_machine().hardware.clock_offset_s = jump_ms / 1000
+            machine = self._random_machine()
+            machine.hardware.clock_offset_s = jump_ms / 1000
             # Nodes with fast clocks may form a quorum with a Byzantine node and finalize blocks
             # with future timestamps.
             self._latest_clock_ms = max(self._latest_clock_ms, self.world.clock_ms + jump_ms)
-            self.world.count("one clock jumps an hour")
+            self.world.count("one clock jumps an hour", machine.index)
         else:
             self.world.clock_ms += jump_ms
             self._latest_clock_ms = max(self._latest_clock_ms, self.world.clock_ms)
@@ -292,5 +294,7 @@ class Faults:
         machine.hardware.clock_offset_s = self._random.randint(-skew_ms, skew_ms) / 1000
 
     def _slow_execution(self) -> None:
-        self._random_machine().execution_ms = self._random.randint(0, self._options.execution_ms)
-        self.world.count("execution slow")
+        execution_ms = self._random.randint(0, self._options.execution_ms)
+        machine = self._random_machine()
+        machine.execution_ms = execution_ms
+        self.world.count("execution slow", machine.index)

@@ -42,7 +42,7 @@ class FaultyLeader:
         self._world = world
         self._machine = world.honest[index]
         self._has_recovered = False
-        world.count(f"faulty leader: {fault}")
+        world.count(f"faulty leader: {fault}", index)
         inject: dict[str, Callable[[], None]] = {
             "slow": self._pause,
             "distant": lambda: self._add_distance(DISTANCE_MS),

@@ -80,7 +80,7 @@ class Machine(Host):
             with patch.object(signer, "LevelDBStore", self.disk):
                 super().boot(new_network)
         except StoreCorrupt:
-            self.world.count("boot failed")
+            self.world.count("boot failed on a corrupt record", self.index)
             return
         self._has_replaced_disk = False
         Observer(self).attach()
@@ -93,12 +93,11 @@ class Machine(Host):
         if world.byzantine:
             world.checker.check_memory(self)
         if any(self.process.jobs.values()):
-            world.count("crash during a write")
+            world.count("crash during a write", self.index)
         self.disk.fails_next_write = False
         is_power_cut = world.options.power_cuts and world.random.random() < 0.5
         self.crash(is_power_cut=is_power_cut)
-        world.record(f"{self.index} crashes {cause}")
-        world.count(f"crash {cause}")
+        world.count(f"crash {cause}", self.index)
 
     def on_failure(self, error: BaseException) -> None:
         """Let a fault of the disk end the process, as in production. Other errors end the run."""
@@ -153,6 +152,7 @@ class Machine(Host):
         """Restart the node with a new database."""
         self.kill("for a disk replacement")
         self.lose_disk()
+        self.world.record(f"{self.index} gets an empty disk")
         self.boot()
 
     def _with_store[T](self, read: Callable[[LevelDBStore], T]) -> T:

@@ -16,6 +16,7 @@ from ledger.execution import BlockOutcome
 from node.blocks.pool import PoolBlock
 from p2p.messages import Message
 from tests.simulation.checker import Violation
+from tests.simulation.edge import describe
 
 if TYPE_CHECKING:
     from tests.simulation.machine import Machine
@@ -163,7 +164,8 @@ class Observer:
         if self._machine.execution_ms:
             await asyncio.sleep(self._machine.execution_ms / 1000)
         outcome = await real(block)
-        self._world.record(f"{self._machine.index} executes block {block.header.height}")
+        name = f"block {block.header.height} ({describe(block.block_hash)})"
+        self._world.record(f"{self._machine.index} executes {name}")
         self._checker.on_executed(self._machine, block, outcome)
         return outcome
 

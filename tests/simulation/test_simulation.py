@@ -115,7 +115,7 @@ def test_long_runs_pass_and_produce_each_of_their_situations() -> None:
 @pytest.mark.campaign
 @pytest.mark.timeout(1800)
 def test_nodes_meet_their_damaged_records_while_they_run_and_while_they_start() -> None:
-    missing = {"crash on a corrupt record", "boot failed"}
+    missing = {"crash on a corrupt record", "boot failed on a corrupt record"}
     for options in map(expand, range(10 * SEEDS)):
         if missing and options.disk_damage and not options.is_long:
             result = run(options)
@@ -146,7 +146,7 @@ def test_there_are_at_least_twenty_mutants_with_unique_names() -> None:
 
 
 @pytest.mark.parametrize(
-    "arguments", ["--seeds 9..3", "--seeds 5", "--jobs 0", "--trace", "--seed 1 --out x"]
+    "arguments", ["--seeds 9..3", "--seeds 5", "--jobs 0", "--trace", "--seed 1 --out x", "--out ."]
 )
 def test_command_refuses_bad_arguments(arguments: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "argv", ["simulate", *arguments.split()])

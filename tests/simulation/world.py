@@ -204,10 +204,10 @@ class World:
         if self._sink is not None:
             self._sink(f"{self.now_ms} {line}")
 
-    def count(self, fault: str) -> None:
-        """Count an injected fault, and name it in the trace."""
+    def count(self, fault: str, *places: int | Pair) -> None:
+        """Count an injected fault, and name it in the trace with the affected nodes or routes."""
         self.faults[fault] += 1
-        self.record(f"fault: {fault}")
+        self.record(f"fault: {fault}, at {list(places)}" if places else f"fault: {fault}")
 
     def count_event(self) -> None:
         """I10: the number of messages and timers stays bounded."""
@@ -235,7 +235,9 @@ class World:
 
     def start(self) -> None:
         """Boot and connect all nodes except the joiners, which the governance workload starts."""
+        self.record(f"starts with {self.options}")
         for machine in self.machines:
+            self.record(f"{machine.index} is {machine.name}")
             if machine.index in self.actors:
                 self.actors[machine.index].start()
             elif not self.universe.validators.size <= machine.index < len(self._keys):
