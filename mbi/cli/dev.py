@@ -3,20 +3,24 @@
 import json
 import shlex
 import shutil
+import signal
 import subprocess
 import tempfile
+import threading
 import time
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
 import click
+import psutil
 
 from ledger.values import grouped_units_text
 from mbi.cli.common.base import PATH, LocalCommand, Session, timeout_option
 from mbi.cli.common.keystore import KeyStore
 from mbi.cli.common.output import Output
-from mbi.cli.common.signals import has_signal_arrived, interrupt_on_signals, terminate_with_parent
+from mbi.cli.common.signals import has_signal_arrived, interrupt_on_signals
 from mbi.cli.localnet import add_sample, print_sample, warn_of_ignored_variables
 from mbi.cli.localnet_options import NETWORK_OPTIONS, NetworkOptions
 from mbi.errors import OutcomeUnknown, Unreachable, UsageError, command_line
@@ -27,10 +31,10 @@ from mbi.localnet.network import LocalNetwork, chamber_sizes, describe_quorum
 from mbi.localnet.ports import nodes_on_free_ports
 from mbi.sdk.keys import DEV_DIRECTORY_PREFIX
 from node.home.files import PRIVATE_FILE_MODE, lock_for_update, replace_file
-from storage.files import is_link, path_exists
+from storage.files import is_directory, is_link, path_exists
 
 POLL_INTERVAL_S: Final = 0.2
-"""Interval at which the command checks for nodes that have exited."""
+"""Interval at which the command checks for processes that have exited."""
 
 TIMEOUT_OPTION: Final = timeout_option(
     f"How long to wait for the nodes.  [default: {processes.TEST_READY_TIMEOUT_S:g}]"
@@ -46,13 +50,14 @@ TIMEOUT_OPTION: Final = timeout_option(
 )
 @click.option("--empty", is_flag=True, help="Start without the sample economy.")
 @click.option(
-    "--exit-with-parent",
-    is_flag=True,
-    help="Stop and delete the network when the process that started this command ends.",
+    "--exit-with",
+    type=click.IntRange(min=1),
+    metavar="PID",
+    help="Stop and delete the network when this process ends, such as the test that starts it.",
 )
 @interrupt_on_signals(only_once=True)
 def dev(
-    session: Session, ready_file: Path | None, empty: bool, exit_with_parent: bool, **values: Any
+    session: Session, ready_file: Path | None, empty: bool, exit_with: int | None, **values: Any
 ) -> None:
     r"""Run a temporary local network until Ctrl-C.
 
@@ -67,7 +72,7 @@ def dev(
       mbi dev
       mbi dev --validators 7 --observers 2 --seed demo
       mbi dev --government mof,lhdn,jpn --commercial bank-a,bank-b
-      mbi dev --port 0 --exit-with-parent --ready-file ready.json &
+      mbi dev --port 0 --exit-with $$ --ready-file ready.json &
     """
     if ready_file is not None:
         _require_new(ready_file)
@@ -77,8 +82,8 @@ def dev(
     timeout_s = session.wait_timeout_s(processes.TEST_READY_TIMEOUT_S)
     with ExitStack() as cleanup:
         last_cleanup = cleanup.enter_context(ExitStack())
-        if exit_with_parent:
-            cleanup.enter_context(terminate_with_parent(output.note))
+        if exit_with is not None:
+            cleanup.enter_context(_terminate_with(exit_with, output))
         nodes = cleanup.enter_context(nodes_on_free_ports(options.plan_nodes, options.port))
         directory = Path(tempfile.mkdtemp(prefix=DEV_DIRECTORY_PREFIX))
         cleanup.callback(shutil.rmtree, directory, ignore_errors=True)
@@ -104,9 +109,41 @@ def dev(
             _report_exits_until_stopped(output, network, children)
 
 
+@contextmanager
+def _terminate_with(process_id: int, output: Output) -> Iterator[None]:
+    """Send SIGTERM to the block when a process ends, or raise ``UsageError`` if it has.
+
+    The caller names the process, because a parent that ends while Python starts leaves no trace.
+    """
+    try:
+        process = psutil.Process(process_id)
+    except psutil.NoSuchProcess as error:
+        raise UsageError(f"--exit-with: no process has the id {process_id}") from error
+    main_thread_id = threading.get_ident()
+    has_block_ended = threading.Event()
+
+    def watch() -> None:
+        while processes.is_alive(process):
+            if has_block_ended.wait(POLL_INTERVAL_S):
+                return
+        with suppress(OSError):  # The terminal may have gone with that process.
+            output.note(f"stopping, because process {process_id} has ended")
+        signal.pthread_kill(main_thread_id, signal.SIGTERM)
+
+    threading.Thread(target=watch, name="exit-with", daemon=True).start()
+    try:
+        yield
+    finally:
+        has_block_ended.set()
+
+
 def _require_new(ready_file: Path) -> None:
+    if is_directory(ready_file):
+        raise UsageError(f"--ready-file {ready_file} is a folder; name a new file")
     if is_link(ready_file) or path_exists(ready_file):
         raise UsageError(f"--ready-file {ready_file} already exists; delete it or choose another")
+    if not is_directory(ready_file.parent):
+        raise UsageError(f"--ready-file {ready_file}: create the folder {ready_file.parent} first")
 
 
 def _write_ready_file(path: Path, document: dict[str, Any], cleanup: ExitStack) -> None:

@@ -22,8 +22,8 @@ from tests.unit.mbi.commands import mbi, mbi_error, mbi_json
 
 ERRORS: Final = Path("errors")
 PAY: Final = "tx send --from alice --asset issuer/MYR --amount 0.50 --wait --to"
-FOR_A_TEST: Final = "dev --validators 1 --observers 0 --empty --port 0 --exit-with-parent"
-"""The command of the API guide, without its ready file."""
+FOR_A_TEST: Final = "dev --validators 1 --observers 0 --empty --port 0"
+"""The command of the API guide, without its last two options."""
 
 
 class Dev(NamedTuple):
@@ -162,7 +162,8 @@ def test_networks_that_start_together_choose_different_ports() -> None:
 KILLED_TEST: Final = """
 import glob, os, subprocess, sys, time
 
-child = subprocess.Popen(sys.argv[2:], stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+command = [*sys.argv[2:], "--exit-with", str(os.getpid())]
+child = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
 print(child.pid, flush=True)
 while not glob.glob(sys.argv[1]):
     time.sleep(0.005)
@@ -183,7 +184,6 @@ def test_killed_test_leaves_nothing_behind(awaited: str) -> None:
         capture_output=True,
         timeout=DEADLINE_S,
         check=False,
-        start_new_session=True,
     )
     wait_until("mbi dev has exited", lambda: has_ended(int(killed.stdout)))
     assert list(Path().iterdir()) == []

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -37,7 +38,8 @@ type readyFile struct {
 
 // startNetwork runs the program MBI with DEV_ARGUMENTS, and stops it at the end of the test.
 func startNetwork(t *testing.T) readyFile {
-	command := exec.Command(os.Getenv("MBI"), strings.Fields(os.Getenv("DEV_ARGUMENTS"))...)
+	arguments := strings.Replace(os.Getenv("DEV_ARGUMENTS"), "$$", strconv.Itoa(os.Getpid()), 1)
+	command := exec.Command(os.Getenv("MBI"), strings.Fields(arguments)...)
 	command.Dir = t.TempDir()
 	command.Stderr = t.Output()
 	check(command.Start())
