@@ -8,14 +8,14 @@ from ledger.values import Digest, Height
 from node.http.routing import ResponseModel
 
 
-class AliveMessage(ResponseModel):
+class AliveData(ResponseModel):
     """The data of an `alive` message."""
 
     height: Height
     """The last block that the stream has covered completely."""
 
 
-class LaggedMessage(ResponseModel):
+class LaggedData(ResponseModel):
     """The data of a `lagged` message, after which the stream ends."""
 
     resume_from: str

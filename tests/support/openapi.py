@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlsplit
 
-from jsonschema_rs import Draft202012Validator
+from jsonschema_rs import Draft202012Validator, ValidationError
 
 import node.http
 
@@ -32,15 +32,6 @@ TRANSPORT_HEADERS: Final = re.compile(
 UNDECLARED_FORMS: Final = {("block", "application/msgpack"), ("block_ids", "application/msgpack")}
 """The responses that need an `Accept` header. If they were declared, generated clients would get a
 union of two types from these routes."""
-STREAM_SCHEMAS: Final = {
-    "alive": "#/components/schemas/AliveMessage",
-    "block": "#/components/schemas/Block",
-    "consensus": "#/components/schemas/Consensus",
-    "lagged": "#/components/schemas/LaggedMessage",
-    "transaction": "#/components/schemas/Transaction",
-    **DOCUMENT["components"]["schemas"]["EventMessage"]["discriminator"]["mapping"],
-}
-"""The schema for each type of message of the event stream."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,31 +92,36 @@ def check_exchange(exchange: Exchange) -> None:
 
     schema = response["content"][media_type]["schema"]
     if media_type == "text/event-stream":
-        for message_type, data in stream_messages(bytes(exchange.body)):
-            check_message(message_type, data)
+        for message in stream_messages(bytes(exchange.body)):
+            assert_matches_schema(schema, message, where)
     elif not media_type.endswith("json"):
         assert schema["type"] == "string", where
     elif exchange.has_whole_body:
         assert_matches_schema(schema, json.loads(exchange.body), where)
 
 
-def stream_messages(stream: bytes) -> Iterator[tuple[str, Any]]:
-    """Yield the type and the data of each message of an event stream."""
-    for message_type, data in re.findall(rb"^event: (.*)\ndata: (.*)\n\n", stream, re.MULTILINE):
-        yield message_type.decode(), json.loads(data)
-
-
-def check_message(message_type: str, data: Any) -> None:
-    """Assert that the data of a stream's message has the schema of the message's type."""
-    assert_matches_schema({"$ref": STREAM_SCHEMAS[message_type]}, data, f"message {message_type}")
-    assert_matches_schema({"$ref": "#/components/schemas/StreamData"}, data, "the route's schema")
+def stream_messages(stream: bytes) -> Iterator[dict[str, Any]]:
+    """Yield each complete message of an event stream, with a field for each of its lines."""
+    *messages, _incomplete = stream.decode().split("\n\n")
+    for message in messages:
+        lines = dict(line.split(": ", 1) for line in message.split("\n"))
+        yield lines | {"data": json.loads(lines["data"])}
 
 
 def assert_matches_schema(schema: Any, value: Any, where: str = "") -> None:
     """Assert that a value matches a schema of the document, and has no undeclared field."""
     errors = _strict_validator(json.dumps(schema)).iter_errors(value)
-    found = [f"{error.instance_path}: {error.message[:300]}" for error in errors]
+    found = [text for error in errors for text in _explain(error)]
     assert not found, f"{where}: {found}"
+
+
+def _explain(error: ValidationError) -> list[str]:
+    """Describe an error. For a union, describe those of the member that comes closest."""
+    if members := getattr(error.kind, "context", None):
+        return min(
+            ([text for each in errors for text in _explain(each)] for errors in members), key=len
+        )
+    return [f"{error.instance_path}: {error.message[:300]}"]
 
 
 @cache

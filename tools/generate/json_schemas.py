@@ -14,8 +14,8 @@ from msgspec.structs import fields
 
 from ledger.json_codec import field_types, union_members
 from ledger.records import Record
-from ledger.registry import EVENT_NAMES
-from ledger.values import Address, Amount, Nonce, Wire, name_of
+from ledger.registry import EVENT_NAMES, OPERATIONS
+from ledger.values import Address, Amount, Nonce, name_of
 from node.http import server  # noqa: F401 - importing the server registers the routes
 from node.http.routing import (
     ItemList,
@@ -78,7 +78,7 @@ class SchemaBuilder:
             return self.schema_for(arguments[0])
         if origin is ItemList:
             properties = {"items": {"type": "array", "items": self.schema_for(arguments[0])}}
-            return self.add(f"{arguments[0].__name__}List", _object(properties))
+            return self._add(f"{arguments[0].__name__}List", _object(properties))
         if origin is Page:
             return self._page(arguments[0])
         if origin in (tuple, list):
@@ -89,12 +89,12 @@ class SchemaBuilder:
         if len(members) == 1:  # The type is `X | None`.
             return self._nullable(members[0])
         if str in members:
-            # A discriminator needs a `type` property in every member, and a string has none.
-            return {"anyOf": [self.schema_for(member) for member in members]}
-        if members and type(None) in arguments:
-            return {"anyOf": [self._tagged_union(members), {"type": "null"}]}
+            # A discriminator needs a `type` property in every member, and a string has none. A
+            # generated client that tried an integer before a float would cut off the fraction.
+            kinds = [member for member in members if member is not int or float not in members]
+            return {"anyOf": [self.schema_for(kind) for kind in kinds]}
         if members:
-            return self._tagged_union(members)
+            return self._tagged_union(members, is_nullable=NoneType in arguments)
         if issubclass(annotation, IntEnum):
             return {"type": "string", "enum": [member.name.lower() for member in annotation]}
         return self._struct(annotation)
@@ -112,7 +112,7 @@ class SchemaBuilder:
             # Code generators for Go and Java validate an enum only if it is a named schema. The tag
             # is therefore a named enum, so that the generated code can distinguish the members of
             # a union without extra generator options.
-            properties["type"] = self.add(f"{name}Type", {"type": "string", "enum": [tag]})
+            properties["type"] = self._add(f"{name}Type", {"type": "string", "enum": [tag]})
         if issubclass(struct_type, Record):
             # A state record stores some fields only in its database key. Its JSON includes them.
             for field, annotation in struct_type.key_only_fields:
@@ -131,7 +131,7 @@ class SchemaBuilder:
             "properties": properties,
             "required": required,
         }
-        return self.add(name, schema)
+        return self._add(name, schema)
 
     def _properties(self, struct_type: type[Struct]) -> dict[str, Schema]:
         return {
@@ -139,10 +139,29 @@ class SchemaBuilder:
             for field, annotation in field_types(struct_type).items()
         }
 
-    def event_message(self) -> Schema:
+    def stream_message(self, data_types: Mapping[str, Any]) -> Schema:
+        """Return the union of the event stream's messages, each as an object of its lines.
+
+        Args:
+            data_types: The data's type for each type of message, apart from the ledger's events.
+        """
+        references = {}
+        for tag, data_type in data_types.items():
+            references[tag] = self._message(tag.capitalize(), [tag], self.schema_for(data_type))
+        tags = list(EVENT_NAMES.values())
+        references |= dict.fromkeys(tags, self._message("Event", tags, self._event_data()))
+        return self._add("StreamMessage", _union(references, tag_field="event"))
+
+    def _message(self, name: str, tags: list[str], data: Schema) -> Schema:
+        event = self._add(f"{name}MessageType", {"type": "string", "enum": tags})
+        schema = _object({"event": event, "data": data})
+        schema["properties"]["id"] = self.schema_for(str)  # A `consensus` message has no id.
+        return self._add(f"{name}Message", schema)
+
+    def _event_data(self) -> Schema:
         """Return the union of the ledger's events, each with the fields that the stream adds.
 
-        Each member repeats its event's fields, because code generators lose those of an `allOf`.
+        Each member repeats its event's fields, which is simpler for code generators than `allOf`.
         """
         references = {}
         for event, tag in EVENT_NAMES.items():
@@ -150,8 +169,8 @@ class SchemaBuilder:
             plain = self.components[event.__name__]
             origin = PaymentOrigin if event in PAYMENT_EVENTS else EventOrigin
             schema = plain | _object(plain["properties"] | self._properties(origin))
-            references[tag] = self.add(f"{event.__name__}Message", schema)
-        return self._union("EventMessage", references)
+            references[tag] = self._add(f"{event.__name__}Data", schema)
+        return self._add("EventData", _union(references, tag_field="type"))
 
     def _nullable(self, annotation: Any) -> Schema:
         schema = self.schema_for(annotation)
@@ -161,20 +180,16 @@ class SchemaBuilder:
         nullable.pop("pattern", None)  # A generated client would also apply the pattern to null.
         return nullable
 
-    def _tagged_union(self, members: list[Any]) -> Schema:
+    def _tagged_union(self, members: list[Any], *, is_nullable: bool) -> Schema:
         references = {name_of(member): self._struct(member, name_of(member)) for member in members}
-        # The union is named after the members' base class, such as Operation. Wire is too general
-        # to be a name, so a union of its direct subclasses A and B is named "AOrB".
-        base = members[0].__base__
-        name = "Or".join(member.__name__ for member in members) if base is Wire else base.__name__
-        return self._union(name, references)
-
-    def _union(self, name: str, references: Mapping[str, Schema]) -> Schema:
-        discriminator = {
-            "propertyName": "type",
-            "mapping": {tag: reference["$ref"] for tag, reference in references.items()},
-        }
-        return self.add(name, {"oneOf": list(references.values()), "discriminator": discriminator})
+        schema = _union(references, tag_field="type")
+        if is_nullable:  # A generated union rejects null unless null is one of its own members.
+            schema["oneOf"].append({"type": "null"})
+        # The union of all operations or all events has the name of their base class. Any other
+        # union of A and B is named "AOrB".
+        is_complete = set(members) in ({*OPERATIONS.values()}, {*EVENT_NAMES})
+        parts = [members[0].__base__] if is_complete else members
+        return self._add("Or".join(part.__name__ for part in parts), schema)
 
     def _page(self, item_type: Any) -> Schema:
         if get_origin(item_type) is KeyedRecord:
@@ -203,7 +218,7 @@ class SchemaBuilder:
                 ),
             },
         }
-        return self.add(f"{item_type.__name__}Page", _object(properties))
+        return self._add(f"{item_type.__name__}Page", _object(properties))
 
     def add_page_summary(self, item_type: type, summary_type: type[ResponseModel]) -> None:
         """Add the fields of a summary to the existing schema of a page of ``item_type``.
@@ -213,7 +228,7 @@ class SchemaBuilder:
         page = self.components[f"{item_type.__name__}Page"]
         page |= _object(page["properties"] | self._properties(summary_type))
 
-    def add(self, name: str, schema: Schema) -> Schema:
+    def _add(self, name: str, schema: Schema) -> Schema:
         """Store a named schema and return a reference to it."""
         self.components[name] = schema
         return _reference(name)
@@ -231,6 +246,15 @@ def _omissible_fields(struct_type: type[Struct]) -> list[str]:
 
 def _object(properties: Schema) -> Schema:
     return {"type": "object", "properties": properties, "required": list(properties)}
+
+
+def _union(references: Mapping[str, Schema], tag_field: str) -> Schema:
+    """Return a union, given the member for each value of its tag. Values can share a member."""
+    mapping = {tag: reference["$ref"] for tag, reference in references.items()}
+    return {
+        "oneOf": [{"$ref": member} for member in dict.fromkeys(mapping.values())],
+        "discriminator": {"propertyName": tag_field, "mapping": mapping},
+    }
 
 
 def _reference(name: str) -> Schema:

@@ -33,7 +33,7 @@ from node.http.routing import (
     ROUTES,
     Route,
 )
-from node.http.stream_models import AliveMessage, LaggedMessage
+from node.http.stream_models import AliveData, LaggedData
 from node.http.transaction_models import Transaction
 from tools.generate.docstrings import route_documentation
 from tools.generate.json_schemas import Schema, SchemaBuilder, describe
@@ -139,7 +139,13 @@ SUCCESS_HEADERS: Final = {
     "account_statement_csv": ("Content-Disposition",),
 }
 """The headers that a route's success can have beside the height, by function name."""
-STREAM_DATA_TYPES: Final = (Block, Transaction, Consensus, AliveMessage, LaggedMessage)
+STREAM_DATA_TYPES: Final = {
+    "block": Block,
+    "transaction": Transaction,
+    "consensus": Consensus,
+    "alive": AliveData,
+    "lagged": LaggedData,
+}
 """The data of the event stream's messages, apart from the ledger's events."""
 FILE_SCHEMA: Final = {"type": "string", "format": "binary"}
 
@@ -317,8 +323,7 @@ def _response_schema(route: Route, schemas: SchemaBuilder) -> Schema:
     if route.function is schema_route:
         return schemas.schema_for(WireSchema)
     if route.function is events:
-        others = map(schemas.schema_for, STREAM_DATA_TYPES)
-        return schemas.add("StreamData", {"anyOf": [schemas.event_message(), *others]})
+        return schemas.stream_message(STREAM_DATA_TYPES)
     if route.return_type not in (web.Response, web.StreamResponse):
         return schemas.schema_for(route.return_type)
     if route.media_type == JSON_TYPE:

@@ -52,7 +52,7 @@ from node.http.problems import COMMON_HEADERS, InvalidParameter
 from node.http.routes.blocks import Block, describe_block
 from node.http.routes.consensus import Consensus, consensus
 from node.http.routing import TEXT_CHARACTERS_MAX, Parser, get, serializer_for
-from node.http.stream_models import PAYMENT_EVENTS, AliveMessage, LaggedMessage
+from node.http.stream_models import PAYMENT_EVENTS, AliveData, LaggedData
 from node.http.topics import ID_VALIDATORS
 from node.http.transaction_models import Transaction, final_transactions
 from node.node import Node
@@ -183,10 +183,10 @@ async def events(
     """Stream final blocks, transactions and ledger events as Server-Sent Events.
 
     The response does not end, so read it line by line, and not with a generated method that waits
-    for the whole body. Its schema describes the JSON in the line `data` of one message. The line
-    `event` has the message's type: `block`, `transaction`, `consensus`, or the type of a ledger
-    event. The data of a ledger event is an `EventMessage`, which adds its `transaction` and
-    `height`. The events `transferred` and `minted` also have the transaction's `memo`.
+    for the whole body. The schema describes one message, with a field for each of its lines. The
+    line `event` is `block`, `transaction`, `consensus`, or the type of a ledger event. The line
+    `data` is JSON. That of a ledger event includes its `transaction` and `height`. The events
+    `transferred` and `minted` also have the transaction's `memo`, which is null if it is empty.
 
     The stream also sends an `alive` message at the start and then every 3 seconds. The `height` in
     that message is the last block that the stream has covered completely. A client that falls too
@@ -257,7 +257,7 @@ async def _stream_messages(
     heartbeat_due_s = monotonic()
     while node.runner.halt_reason is None:
         if monotonic() >= heartbeat_due_s:
-            alive = AliveMessage(height=Height(after.completed_height))
+            alive = AliveData(height=Height(after.completed_height))
             yield _encode_message(event_id_at(node, after), "alive", alive)
             heartbeat_due_s = monotonic() + HEARTBEAT_INTERVAL_S
         # Without this, a long run of blocks with no matching item would block the event loop.
@@ -274,7 +274,7 @@ async def _stream_messages(
             await _wait_for_block(node, min(POLL_INTERVAL_S, heartbeat_due_s - monotonic()))
         elif has_caught_up and blocks_behind > LAG_BLOCKS_MAX:
             cursor = event_id_at(node, after)
-            yield _encode_message(cursor, "lagged", LaggedMessage(resume_from=cursor))
+            yield _encode_message(cursor, "lagged", LaggedData(resume_from=cursor))
             return
         else:
             # A stream that keeps up reads every slice of the latest block. That is cheap, because

@@ -110,7 +110,10 @@ async def status(node: Node) -> Status:
 
 @get("/v1/genesis")
 async def genesis(node: Node, request: web.Request) -> dict[str, Any]:
-    """Download the genesis file, which defines the network's initial state and its chain id."""
+    """Download the genesis file, which defines the network's initial state and its chain id.
+
+    Save the bytes of the response unchanged. A JSON library may write its integers as floats.
+    """
     # The file can contain a million records, so it is streamed from disk instead of serialized.
     path = node.home.path / "genesis.json"
     response = web.StreamResponse(headers=COMMON_HEADERS)

@@ -74,9 +74,9 @@ func TestGeneratedClient(t *testing.T) {
 		for lines.Scan() && lines.Text() != "event: transferred" {
 		}
 		lines.Scan()
-		var message EventMessage
+		var message EventData
 		check(json.Unmarshal([]byte(strings.TrimPrefix(lines.Text(), "data: ")), &message))
-		transferred := must(message.ValueByDiscriminator()).(TransferredMessage)
+		transferred := must(message.ValueByDiscriminator()).(TransferredData)
 		equal(t, transferred.Transaction, *paid.Id)
 		equal(t, *transferred.Memo, "Rent")
 	})

@@ -28,7 +28,6 @@ from tests.support.openapi import (
     Exchange,
     assert_matches_schema,
     check_exchange,
-    check_message,
     stream_messages,
 )
 from tests.support.vectors import load
@@ -117,13 +116,27 @@ def test_every_route_and_parameter_has_a_description() -> None:
 def test_union_members_have_a_named_enum_as_discriminator() -> None:
     """Code generators for Go and Java validate only named enumerations."""
     schemas = DOCUMENT["components"]["schemas"]
-    unions = [
-        schema["discriminator"]["mapping"] for schema in schemas.values() if "oneOf" in schema
-    ]
-    assert len(unions) >= 2
-    for tag, reference in (item for mapping in unions for item in mapping.items()):
-        kind = schemas[reference.rpartition("/")[2]]["properties"]["type"]
-        assert schemas[kind["$ref"].rpartition("/")[2]]["enum"] == [tag]
+    discriminators = [schema["discriminator"] for schema in schemas.values() if "oneOf" in schema]
+    assert len(discriminators) >= 2
+    for discriminator in discriminators:
+        mapping = discriminator["mapping"]
+        for reference in mapping.values():
+            member = schemas[reference.rpartition("/")[2]]
+            kind = member["properties"][discriminator["propertyName"]]
+            tags = [tag for tag in mapping if mapping[tag] == reference]
+            assert schemas[kind["$ref"].rpartition("/")[2]]["enum"] == tags
+
+
+def test_no_generated_client_has_to_guess_among_alternatives() -> None:
+    """A Java client took the first object that fitted, cut off fractions, and rejected null."""
+    schemas = DOCUMENT["components"]["schemas"]
+    for name, schema in schemas.items():
+        for field in (schema, *schema.get("properties", {}).values()):
+            choices = field.get("anyOf", [])
+            named = [schemas[each["$ref"].rpartition("/")[2]] for each in choices if "$ref" in each]
+            assert len(named) <= 1, name
+            assert not any("oneOf" in each for each in named), name
+            assert not {"integer", "number"} <= {each.get("type") for each in choices}, name
 
 
 def test_no_response_lacks_a_schema_or_hides_its_fields_in_a_map() -> None:
@@ -153,10 +166,10 @@ def test_the_message_of_every_operation_and_event_is_declared() -> None:
     position = Position(0, END_INDEX)
     while position.completed_height < len(tour["blocks"]):
         messages, position = feed.read(position, frozenset({"blocks", "transactions", "events"}))
-        for message_type, data in stream_messages(messages):
-            check_message(message_type, data)
-            seen.add(message_type)
-            seen.update(operation["type"] for operation in data.get("operations", ()))
+        check_exchange(Exchange("GET", "/v1/events", 200, STREAM_HEADERS, messages))
+        for message in stream_messages(messages):
+            seen.add(message["event"])
+            seen.update(operation["type"] for operation in message["data"].get("operations", ()))
     assert seen == {
         "block",
         "transaction",
@@ -208,4 +221,4 @@ def test_the_check_sees_the_responses_to_any_client(
     with urlopen(f"{served.network.nodes[0].http}/v1/events") as stream:
         stream.readline()
     (exchange,) = (each for each in exchanges if each.target == "/v1/events")
-    assert next(stream_messages(bytes(exchange.body)))[0] == "alive"
+    assert next(stream_messages(bytes(exchange.body)))["event"] == "alive"
