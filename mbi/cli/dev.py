@@ -141,7 +141,10 @@ def _require_new(ready_file: Path) -> None:
     if is_directory(ready_file):
         raise UsageError(f"--ready-file {ready_file} is a folder; name a new file")
     if is_link(ready_file) or path_exists(ready_file):
-        raise UsageError(f"--ready-file {ready_file} already exists; delete it or choose another")
+        raise UsageError(
+            f"--ready-file {ready_file} already exists; choose another name, or delete the file if "
+            "it is left from a network that has stopped"
+        )
     if not is_directory(ready_file.parent):
         raise UsageError(f"--ready-file {ready_file}: create the folder {ready_file.parent} first")
 
