@@ -6,7 +6,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -17,7 +17,7 @@ from mbi.errors import MbiError, NotReady, UsageError, command_line
 from mbi.localnet.builder import build_network
 from mbi.localnet.genesis import ISSUER
 from mbi.localnet.network import LocalNetwork, NodeEntry, plan_nodes
-from mbi.localnet.ports import PortInUse, nodes_on_free_ports
+from mbi.localnet.ports import nodes_on_free_ports
 from mbi.localnet.processes import READY_TIMEOUT_S, describe_exit, log_tail, run_nodes, state_of
 from mbi.sdk.client import Client
 from mbi.sdk.keys import Key
@@ -215,14 +215,12 @@ def temporary_network(
     Raises:
         UsageError: A port is in use, or no directory can be created in ``TMPDIR``.
     """
-    with ExitStack() as cleanup:
-        plan = partial(plan_nodes, validators, 0)  # No observers.
-        try:
-            nodes = cleanup.enter_context(nodes_on_free_ports(plan, port))
-        except PortInUse as error:
-            advice = "to measure a running network instead, use --url URL or --dir DIR"
-            raise UsageError(f"{error}; {advice}") from error
-        directory = cleanup.enter_context(_create_temporary_directory())
+    plan = partial(plan_nodes, validators, 0)  # No observers.
+    advice = "to measure a running network instead, use --url URL or --dir DIR"
+    with (
+        nodes_on_free_ports(plan, port, advice) as nodes,
+        _create_temporary_directory() as directory,
+    ):
         on_progress(f"starting a temporary network (validators: {len(nodes)})")
         # Without a seed, the keys are random.
         network = build_network(Path(directory), nodes, seed=None)

@@ -33,25 +33,24 @@ type Planner = Callable[[int], tuple[NodeEntry, ...]]
 """Takes the first port of a network, and returns its nodes."""
 
 
-class PortInUse(UsageError):
-    """A port that a node needs is unavailable."""
-
-
 @contextmanager
-def nodes_on_free_ports(plan: Planner, port: int = ANY_PORT) -> Iterator[tuple[NodeEntry, ...]]:
+def nodes_on_free_ports(
+    plan: Planner, port: int = ANY_PORT, advice: str = ""
+) -> Iterator[tuple[NodeEntry, ...]]:
     """Yield the nodes of a temporary network, which must end before the ``with`` block does.
 
     Args:
         plan: Returns the nodes, given the first port.
         port: The first port. With ``ANY_PORT``, free ports are chosen and claimed.
+        advice: Passed to :func:`require_free_ports`.
 
     Raises:
-        PortInUse: ``port`` is given, and a node's port is unavailable.
+        UsageError: ``port`` is given, and a node's port is unavailable.
         ProcessFailed: No free ports were found.
     """
     if port != ANY_PORT:
         nodes = plan(port)
-        require_free_ports(nodes)
+        require_free_ports(nodes, advice)
         yield nodes
         return
     # In a random order, the search is short, and a network rarely gets the ports of the last one.
@@ -94,17 +93,17 @@ def _is_port_free(port: int) -> bool:
         return _try_to_bind(probe, port)
 
 
-def require_free_ports(nodes: Iterable[NodeEntry]) -> None:
-    """Raise :class:`PortInUse` if any of the nodes' ports is unavailable."""
+def require_free_ports(nodes: Iterable[NodeEntry], advice: str = "") -> None:
+    """Raise :class:`UsageError` if a node's port is unavailable. ``advice`` ends its message."""
     taken = taken_ports(nodes)
     if not taken:
         return
     listeners = " and ".join(_describe_listeners(taken))
     guess = "another program, perhaps another local network or a copy of this one"
-    raise PortInUse(
+    raise UsageError(
         f"port {', '.join(map(str, taken))} on {LOOPBACK} is already in use by "
         f"{listeners or guess}; stop the program if you no longer need it, or create a network "
-        f"with --port {taken[0] + SUGGESTED_PORT_OFFSET}"
+        f"with --port {taken[0] + SUGGESTED_PORT_OFFSET}" + (f"; {advice}" if advice else "")
     )
 
 
