@@ -67,7 +67,7 @@ class NetworkOptions:
     seed: str | None
 
     def plan_nodes(self, port: int, *, in_containers: bool = False) -> tuple[NodeEntry, ...]:
-        """Return the nodes from a first port on, or raise :class:`UsageError` for bad options."""
+        """Return the nodes, given their first port. Invalid options raise :class:`UsageError`."""
         government, commercial = self.government, self.commercial
         if commercial is None and not isinstance(government, list):
             validators = VALIDATORS_DEFAULT if self.validators is None else self.validators

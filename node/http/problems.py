@@ -61,7 +61,7 @@ class ProblemDocument(Struct, omit_defaults=True):
     """With `idempotency_conflict`, the id of the transaction that has used the idempotency key."""
     first_height: Height | None = None
     """The height of the first block that this node retains. It is present with `pruned`, and with
-    `not_found` if the missing transaction or block could be older than that block."""
+    `not_found` for an unknown block, or for the proof of an unknown transaction."""
     first_time_ms: TimeMs | None = None
     """The time of the block at `first_height`."""
     ready: bool | None = None

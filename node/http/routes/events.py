@@ -182,7 +182,7 @@ async def events(
 ) -> web.StreamResponse:
     """Stream final blocks, transactions and ledger events as Server-Sent Events.
 
-    The response does not end, so read it line by line, and not with a generated method that waits
+    The response stays open, so read it line by line, and not with a generated method that waits
     for the whole body. The schema describes one message, with a field for each of its lines. The
     line `event` is `block`, `transaction`, `consensus`, or the type of a ledger event. The line
     `data` is JSON. That of a ledger event includes its `transaction` and `height`. The events
