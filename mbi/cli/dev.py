@@ -5,10 +5,8 @@ import os
 import shlex
 import shutil
 import signal
-import subprocess
 import tempfile
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
@@ -22,28 +20,23 @@ from ledger.values import grouped_units_text
 from mbi.cli.common.background_stderr import background_stderr
 from mbi.cli.common.base import PATH, LocalCommand, Session, timeout_option
 from mbi.cli.common.keystore import KeyStore
-from mbi.cli.common.output import Output, escape_text
-from mbi.cli.common.signals import has_signal_arrived, interrupt_on_signals
+from mbi.cli.common.output import Output
+from mbi.cli.common.signals import interrupt_on_signals
+from mbi.cli.dev_lines import in_background, new_activity, report_exits_until_stopped
 from mbi.cli.localnet import add_sample, print_sample, warn_of_ignored_variables
 from mbi.cli.localnet_options import NETWORK_OPTIONS, NetworkOptions
 from mbi.errors import OutcomeUnknown, Unreachable, UsageError, command_line
 from mbi.localnet import processes
-from mbi.localnet.activity import Activity
-from mbi.localnet.activity_lines import Line
 from mbi.localnet.builder import build_network
 from mbi.localnet.genesis import DEV_ASSET_DECIMALS
 from mbi.localnet.network import LocalNetwork, chamber_sizes, describe_quorum
 from mbi.localnet.ports import nodes_on_free_ports
-from mbi.sdk.client import Client
 from mbi.sdk.keys import DEV_DIRECTORY_PREFIX
 from node.home.files import PRIVATE_FILE_MODE, lock_for_update, replace_file
 from storage.files import is_directory, is_link, path_exists
 
 POLL_INTERVAL_S: Final = 0.2
-"""Interval at which the command checks for processes that have exited."""
-LAST_LINES_TIMEOUT_S: Final = 2.0
-"""Longest wait for the last transactions to be read, when the command stops."""
-STATUS_STYLES: Final = {"failed": "red", "rejected": "red", "expired": "red", "duplicate": "yellow"}
+"""Interval at which the command checks the process of ``--exit-with``."""
 
 TIMEOUT_OPTION: Final = timeout_option(
     f"How long to wait for the nodes.  [default: {processes.TEST_READY_TIMEOUT_S:g}]"
@@ -119,7 +112,7 @@ def dev(
         document = network.to_json(pids={name: child.pid for name, child in children.items()})
         document["sample"] = links
         # This marks where the lines begin, so it precedes the ready file, after which tests pay.
-        activity = None if quiet else _new_activity(output, network, timeout_s)
+        activity = None if quiet else new_activity(output, network, timeout_s)
         # Once the network is ready, Ctrl-C is the normal way to end the command.
         with suppress(KeyboardInterrupt):
             if ready_file is not None:
@@ -128,30 +121,8 @@ def dev(
             _print_banner(output, network, links)
             last_cleanup.enter_context(background_stderr())
             if activity is not None:
-                cleanup.enter_context(_in_background(activity))
-            _report_exits_until_stopped(output, network, children)
-
-
-def _new_activity(output: Output, network: LocalNetwork, timeout_s: float) -> Activity:
-    """Prepare to print the transactions that follow those of the sample economy."""
-
-    def show(line: Line) -> None:
-        output.row(line.format(escape_text), STATUS_STYLES.get(line.status, ""), err=True)
-
-    with Client(network.nodes[0].http, timeout=timeout_s) as client:
-        return Activity(network, client.get("/v1/status")["height"], show)
-
-
-@contextmanager
-def _in_background(activity: Activity) -> Iterator[None]:
-    stop = threading.Event()
-    thread = threading.Thread(target=activity.run, args=[stop], name="activity", daemon=True)
-    thread.start()
-    try:
-        yield
-    finally:
-        stop.set()
-        thread.join(LAST_LINES_TIMEOUT_S)
+                cleanup.enter_context(in_background(activity))
+            report_exits_until_stopped(output, network, children)
 
 
 @contextmanager
@@ -213,20 +184,6 @@ def _write_ready_file(path: Path, document: dict[str, Any], cleanup: ExitStack) 
         # A test may stop the command as soon as it sees the file.
         cleanup.callback(path.unlink, missing_ok=True)
         replace_file(path, content.encode(), PRIVATE_FILE_MODE)
-
-
-def _report_exits_until_stopped(
-    output: Output, network: LocalNetwork, children: dict[str, subprocess.Popen[bytes]]
-) -> None:
-    """Print a warning whenever a node process exits. The remaining nodes keep running."""
-    while not has_signal_arrived():
-        exited = [name for name, child in children.items() if child.poll() is not None]
-        for name in exited:
-            event = processes.describe_exit(children.pop(name).returncode)
-            output.warn(processes.describe_with_log(network.node(name), event))
-            restart = command_line("localnet", "node", "start", name, "--dir", network.directory)
-            output.note(f"restart it with: {restart}")
-        time.sleep(POLL_INTERVAL_S)
 
 
 def _print_banner(output: Output, network: LocalNetwork, links: dict[str, str]) -> None:
