@@ -1,8 +1,11 @@
 """Lists of payments as people save them: the same payments, or a message that names the line."""
 
 from hashlib import sha256
+from itertools import permutations
 
 import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
 
 import mbi
 from mbi.pay_run import payment_list
@@ -231,6 +234,8 @@ def with_column(heading: str, first: str, second: str) -> str:
             for heading, values in {
                 "Paid": ("yes", "TRUE", "x", "Y", "1", "✓", "Done", "paid"),
                 "Paid (Y/N)": ("Y",),
+                "Transferred": ("yes", "1", "Transferred"),
+                "Salary credited": ("Yes", "✓"),
                 "Pay (Yes/No)": ("No",),
                 "On hold": ("yes",),
                 "Do not pay": ("X",),
@@ -283,6 +288,10 @@ def test_column_that_may_contradict_the_payments_is_refused_unless_ignored(
         ("unit", "Finance", "Minor works"),
         ("Unit", "RM", "MYR"),
         ("status", "Approved", "APPROVED"),
+        ("Credited to", "Maybank 5140", "Berjaya 5140-12-3456"),
+        ("Credited to", "", "12 Marina Bank"),
+        ("Shares held", "1", "25000"),
+        ("Shares held", "1", "0"),
         *(
             (heading, value, value)
             for heading, values in {
@@ -336,6 +345,8 @@ def test_harmless_column_is_allowed(heading: str, first: str, second: str) -> No
             ("PaidAt", date, "24/1/31")
             for date in ("25.01.2031 09:30", "25-Jan-31", "January 25 2031", "3 Ogos", "47872")
         ),
+        *((heading, "", "25JAN2031") for heading in ("Date paid", "Refunded on")),
+        ("Date paid", "Sept 3", "not yet"),
         *((heading, "", "") for heading in ("Approved", "Approved by", "Diluluskan", "Pay (Y/N)")),
         ("Approved", "-", "-"),
         ("Approved", "\u2013", ""),
@@ -349,6 +360,32 @@ def test_column_that_may_forbid_every_row_must_be_renamed(
     assert "delete the column, or rename it" in message
     assert "--ignore-column" not in message
     assert len(read(with_column("Note", first, second))) == 2
+
+
+HEADINGS = (
+    "Refunded on", "Date paid", "Transferred", "Salary credited", "Credited to", "Shares held",
+    "Status", "Approved", "Basic pay", "Currency", "Unit", "Reference", "Remarks",
+)  # fmt: skip
+CELLS = (
+    "", "-", "yes", "YES", "no", "0", "1", "47872", "2031-01-25", "3 Ogos", "Maybank 5140", "Batal",
+    "Approved", "#REF!", "#ref!", "MYR", "USD", "sen",
+)  # fmt: skip
+
+
+@given(st.sampled_from(HEADINGS), st.lists(st.sampled_from(CELLS), min_size=2, max_size=3))
+@example("Refunded on", ["", "2031-01-25"])
+@example("Salary credited", ["no", "yes"])
+@example("Status", ["#ref!", "#REF!"])
+def test_order_of_the_rows_never_changes_the_verdict(heading: str, cells: list[str]) -> None:
+    def verdict(rows: tuple[str, ...]) -> str:
+        try:
+            read("\n".join((f"to,amount,{heading}", *rows)))
+        except mbi.UsageError as error:
+            return "may be ignored" if "--ignore-column" in str(error) else "refused"
+        return "paid"
+
+    rows = [f"{to},1.00,{cell}" for to, cell in zip((A, B, C), cells, strict=False)]
+    assert len(set(map(verdict, permutations(rows)))) == 1
 
 
 def test_only_the_memo_is_published_and_it_can_be_ignored() -> None:
