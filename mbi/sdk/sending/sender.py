@@ -130,6 +130,12 @@ def submit(pool: NodePool, transaction: Transaction, *, secret_is_public: bool) 
     return receipt
 
 
+def submit_many(pool: NodePool, transactions: Sequence[Transaction]) -> Steps[list[Result]]:
+    """Do what :meth:`Sender.send_many` does, with signed transactions of the pool's chain."""
+    submissions = [Submission(item, secret_is_public=False) for item in transactions]
+    return (yield from _complete_all(pool, submissions, is_list=True))
+
+
 def _reject_shared_secrets(submissions: Sequence[Submission]) -> None:
     """Raise :class:`UsageError` if one request could publish a secret that another withholds."""
     seen: set[bytes | None] = set()

@@ -1,14 +1,14 @@
 """Sends the anchor and the payments of a run, and records the outcome of each line.
 
-There are two ways to send. With all keys at hand, the SDK signs each transaction when its turn
+The SDK sends the payments as a list. With all keys at hand, it signs each transaction when its turn
 comes, and again if it expires. With an approval, the transactions are already signed.
 """
 
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from itertools import batched
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ledger.crypto import SigningKey
 from ledger.errors import Expired
@@ -18,12 +18,10 @@ from mbi.cli.common.base import Session
 from mbi.cli.common.output import node_text
 from mbi.cli.common.signals import stop_after_ctrl_c
 from mbi.cli.common.uncertainty import unknown_outcome
-from mbi.cli.tx.connecting import sending_client_options
 from mbi.cli.tx.pay_run.approval import Approval
 from mbi.cli.tx.pay_run.report import NEW_APPROVAL, SAFE_TO_REPEAT
 from mbi.cli.tx.signing import InterruptibleKey
 from mbi.errors import (
-    DuplicateTransaction,
     IdempotencyConflict,
     MbiError,
     NotReady,
@@ -37,10 +35,8 @@ from mbi.errors import (
 from mbi.pay_run.anchor import find_anchor
 from mbi.pay_run.run import BATCH_LINES, Advance, Line, PayRun, anchor_reference
 from mbi.results import Receipt
-from mbi.sdk.client import Client
-
-if TYPE_CHECKING:
-    from mbi.sdk.async_client import AsyncClient
+from mbi.sdk.client import Client, run_steps
+from mbi.sdk.sending.sender import submit_many
 
 NEW_BLOCK_WAIT_S: Final = 60.0
 """How long an approval waits for a new block. By default, an idle chain has one every 30 s."""
@@ -70,16 +66,7 @@ class KeySender:
 
     def send_batch(self, batch: Sequence[Line]) -> None:
         """Pay lines and record their outcomes. Raise the reason why any of them has none."""
-        for line in batch:
-            line.outcome = "unknown"  # This stays if Ctrl-C ends the call.
-        try:
-            _record_results(batch, self._account.send_many(map(self._run.request, batch)))
-        except OutcomeUnknown as error:
-            _record_results(batch, error.results, error.transaction_ids)
-            raise error.__cause__ or error from None
-        except Exception:  # Any other error means that nothing of this batch was sent.
-            _record_results(batch, [None] * len(batch))
-            raise
+        _send_lines(batch, lambda: self._account.send_many(map(self._run.request, batch)))
 
 
 class ApprovalSender:
@@ -91,12 +78,8 @@ class ApprovalSender:
     def __init__(self, session: Session, client: Client, approval: Approval) -> None:
         self._session = session
         self._start_ms = session.view.now_ms()
-        self._url = session.settings.node
-        self._client_options = sending_client_options(session)
         self._client = client
         self._approval = approval
-        self._height = 0
-        """The latest block that has paid a line."""
 
     def send_anchor(self) -> None:
         """Return once the anchor is final, or raise the SDK's error."""
@@ -134,46 +117,13 @@ class ApprovalSender:
 
     def send_batch(self, batch: Sequence[Line]) -> None:
         """Pay lines and record their outcomes. Raise the reason why any of them has none."""
-        import asyncio  # These two imports are slow, and no other command of the group needs them.
-
-        from mbi.sdk.async_client import AsyncClient
-
-        async def submit_all() -> list[BaseException | None]:
-            async with AsyncClient(self._url, **self._client_options) as client:
-                # Concurrent calls share their HTTP requests.
-                return await asyncio.gather(*(self._submit(client, line) for line in batch))
-
+        transactions = [self._approval.transaction(line) for line in batch]
         stop_after_ctrl_c()
-        errors = [error for error in asyncio.run(submit_all()) if error is not None]
-        if outages := [error for error in errors if not isinstance(error, RefusedByProxy)]:
-            raise outages[0]
-        # The other client must see these payments too, even if a proxy gives it another node.
-        self._client.get("/v1/status", min_height=self._height)
-        if errors:
-            raise errors[0]
-
-    async def _submit(self, client: AsyncClient, line: Line) -> BaseException | None:
-        """Pay one line and record its outcome. Return the reason why it has none, if any."""
-        transaction = self._approval.transaction(line)
-        line.outcome = "unknown"  # This stays if Ctrl-C ends the call.
-        line.transaction_id = transaction.id
-        try:
-            receipt = await client.submit(transaction)
-            self._height = max(self._height, receipt.height or 0)
-            _record_result(line, receipt)
-        except DuplicateTransaction as duplicate:
-            _record_result(line, Receipt(id=duplicate.original_id, height=None, replayed=True))
-        except TransactionError as error:
-            _record_result(line, error)
-            if error.reason == Expired.code:
-                return OperationFailed("the window of the approval has closed")
-        except OutcomeUnknown as error:
-            return error.__cause__ or error
-        except MbiError as error:
-            line.outcome = "not_sent"
-            line.transaction_id = None
-            return error
-        return None
+        for line, transaction in zip(batch, transactions, strict=True):
+            line.transaction_id = transaction.id
+        _send_lines(batch, lambda: run_steps(self._client, submit_many, transactions))
+        if any(line.reason == Expired.code for line in batch):
+            raise OperationFailed("the window of the approval has closed")
 
 
 Sender = KeySender | ApprovalSender
@@ -226,6 +176,22 @@ def pay_lines(client: Client, run: PayRun, sender: Sender, advance: Advance) -> 
         raise refusal
 
 
+def _send_lines(
+    lines: Sequence[Line], send: Callable[[], Sequence[Receipt | TransactionError]]
+) -> None:
+    """Record the outcomes of the lines that ``send`` pays, also if it raises an error."""
+    for line in lines:
+        line.outcome = "unknown"  # This stays if Ctrl-C ends the call.
+    try:
+        _record_results(lines, send())
+    except OutcomeUnknown as error:
+        _record_results(lines, error.results, error.transaction_ids)
+        raise error.__cause__ or error from None
+    except Exception:  # Any other error means that nothing of this batch was sent.
+        _record_results(lines, [None] * len(lines))
+        raise
+
+
 def _record_results(
     lines: Sequence[Line],
     results: Sequence[Receipt | TransactionError | None],
@@ -234,11 +200,13 @@ def _record_results(
     """Record the results of ``send_many``, or those of its :class:`OutcomeUnknown`."""
     unresolved = []
     for line, result in zip(lines, results, strict=True):
-        if result is None:
-            line.outcome = "unknown" if unknown_ids else "not_sent"
+        if result is not None:
+            _record_result(line, result)
+        elif unknown_ids:
             unresolved.append(line)
         else:
-            _record_result(line, result)
+            line.outcome = "not_sent"
+            line.transaction_id = None
     if len(unresolved) == len(unknown_ids):  # Otherwise it is not known which lines they belong to.
         for line, transaction_id in zip(unresolved, unknown_ids, strict=True):
             line.transaction_id = transaction_id
