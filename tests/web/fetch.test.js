@@ -96,7 +96,7 @@ test("the option fetch must be a function", () => {
  * Start a TLS server that offers HTTP/2, with a certificate that this process trusts. For each request
  * of /held, it adds a function that responds to `held`.
  */
-function startTlsServer(context, held = []) {
+function startTlsServer(context, held = [], settings = {}) {
   const files = ["h2.key", "h2.crt"].map((name) => join(dirname(process.env.NETWORK), name));
   const options = "req -x509 -newkey ed25519 -nodes -subj /CN=test -addext subjectAltName=IP:127.0.0.1";
   const outputs = ["-keyout", files[0], "-out", files[1]];
@@ -108,7 +108,15 @@ function startTlsServer(context, held = []) {
     else if (request.url === "/held") held.push(() => response.end('"node"'));
     else if (request.url !== "/silent") response.end('"node"');
   }
-  return listen(context, createSecureServer({ key, cert, allowHTTP1: true }, respond));
+  return listen(context, createSecureServer({ key, cert, allowHTTP1: true, settings }, respond));
+}
+
+/** Forward to a port. `silence` makes the connections that are open now drop all requests. */
+async function startRelay(context, port) {
+  const forward = (socket) => socket.on("error", () => {}).pipe(connect(port, "127.0.0.1").on("error", () => {})).pipe(socket);
+  const relay = await listen(context, createTcpServer(forward));
+  const silence = () => relay.sockets.forEach((socket) => socket.unpipe().resume());
+  return { url: `https://127.0.0.1:${relay.port}`, sockets: relay.sockets, silence };
 }
 
 /** Longer than the silence after which the client gives up a connection. */
@@ -117,22 +125,48 @@ const LONG_MS = 5000;
 for (const [moment, path] of [["between two calls", null], ["during a response", "/cut"]]) {
   test(`an HTTP/2 connection that silently dies ${moment} costs one call`, async (context) => {
     const server = await startTlsServer(context);
-    const forward = (socket) => socket.on("error", () => {}).pipe(connect(server.port, "127.0.0.1")).pipe(socket);
-    const relay = await listen(context, createTcpServer(forward));
-    const dropRequests = () => relay.sockets.forEach((socket) => socket.unpipe().resume());
+    const relay = await startRelay(context, server.port);
     const responded = Promise.withResolvers();
     const ownFetch = (url, init) => fetch(url, init).finally(() => url.endsWith(path) && responded.resolve());
-    const client = new Client(`https://127.0.0.1:${relay.port}`, { timeoutMs: LONG_MS, fetch: path ? ownFetch : undefined });
+    const client = new Client(relay.url, { timeoutMs: LONG_MS, fetch: path ? ownFetch : undefined });
 
     assert.equal(await client.request("/v1/status"), "node");
     const lost = client.request(path ?? "/v1/status");
     if (path) await responded.promise;
-    dropRequests();
+    relay.silence();
     await assert.rejects(lost, { code: "unreachable", hasTimedOut: true });
     assert.equal(await client.request("/v1/status"), "node");
     assert.equal(relay.sockets.length, 2);
   });
 }
+
+test("a download fails if its silent connection is closed, and does not end early", async (context) => {
+  const server = await startTlsServer(context);
+  const url = `https://127.0.0.1:${server.port}`;
+  const patient = new Client(url, { timeoutMs: 60_000 });
+  await patient.request("/v1/status");
+
+  const download = assert.rejects(patient.download("/cut"), { code: "unreachable" });
+  await assert.rejects(new Client(url, { timeoutMs: LONG_MS }).request("/silent"), { hasTimedOut: true });
+  await download;
+});
+
+test("a dead HTTP/2 connection is closed although a later one is alive", async (context) => {
+  const server = await startTlsServer(context, [], { maxConcurrentStreams: 1 });
+  const relay = await startRelay(context, server.port);
+  const client = new Client(relay.url, { timeoutMs: LONG_MS });
+  await client.request("/v1/status");
+  relay.silence();
+
+  let hasEnded = false;
+  const lost = assert.rejects(client.request("/v1/status"), { hasTimedOut: true }).finally(() => (hasEnded = true));
+  while (!hasEnded) {
+    await setTimeout(100);
+    await client.request("/v1/status"); // The first connection is full, so this takes another.
+  }
+  await lost;
+  assert.equal(await client.request("/v1/status"), "node");
+});
 
 test("one call's timeout does not end the others on a live HTTP/2 connection", async (context) => {
   const held = [];
