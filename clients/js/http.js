@@ -201,9 +201,8 @@ export class Http {
   }
 
   #tooLargeError(path, { status, redirected: wasRedirected }) {
-    const message =
-      `the response of ${this.url}${path} exceeds ${RESPONSE_BYTES_MAX >> 20} MiB; ` +
-      "ask for less, such as a shorter period";
+    const advice = path.includes("/statement") ? "ask for a shorter period" : "read it with fetch";
+    const message = `the response of ${this.url}${path} exceeds ${RESPONSE_BYTES_MAX >> 20} MiB; ${advice}`;
     return new MbiError("unexpected_response", message, { status, wasRedirected });
   }
 

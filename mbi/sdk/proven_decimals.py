@@ -1,7 +1,8 @@
-"""Checks the decimals that a node claims for an asset with a state proof (protocol section 10).
+"""Checks the decimals that a node claims for an asset with the genesis or a state proof.
 
-The genesis may come from the same node, because it must hash to the chain id that is signed. A node
-that invents another chain gets only a signature that is useless on the real one.
+An asset's decimals never change, so only an asset that the genesis lacks needs a proof (protocol
+section 10). The genesis may come from the same node, because it must hash to the chain id that is
+signed. A node that invents another chain gets only a signature that is useless on the real one.
 
 This module is slow to import, and most clients never need it.
 """
@@ -12,11 +13,11 @@ import msgspec
 
 from ledger import genesis as genesis_format
 from ledger.errors import GenesisError, LedgerError
+from ledger.genesis import Genesis
 from ledger.records import Asset
 from ledger.values import DECODING_ERRORS, encode
 from mbi.check_proof import ProofRejected, check_proof
 from mbi.errors import ApiProblem, IntegrityViolation, Unreachable
-from mbi.results import Json
 from mbi.sdk.steps import MSGPACK, Steps
 from mbi.sdk.transport.http_requests import HttpRequest
 from mbi.sdk.transport.pool import NodePool
@@ -39,21 +40,31 @@ def prove_decimals(
 
     Raises:
         Unreachable: No node supplies the proof or the genesis, as on a paused network.
-        IntegrityViolation: The proof is invalid, or contradicts the claim.
+        IntegrityViolation: The genesis or the proof is invalid, or contradicts the claim.
     """
-    key = Asset.key(asset)
-    path = f"/v1/state/{key.hex()}/proof"
-    try:
-        proof = yield from pool.send(HttpRequest(path=path, accept=MSGPACK, wait_s=SEAL_WAIT_S))
-        genesis = yield from pool.get("/v1/genesis")
-    except (ApiProblem, Unreachable) as error:
-        raise Unreachable(
-            f"the node has not proved the decimals of {asset} ({error}); try again, or get the "
-            f"number from the asset's issuer, and state it with {source}"
-        ) from error
     refusal = f"the node claims that {asset} has {claimed} decimals, but"
+    unproved = f"the node has not proved the decimals of {asset}"
+    advice = f"get the number from the asset's issuer, and state it with {source}"
     try:
-        proven = _proven_decimals(proof, key, genesis, chain_id)
+        genesis = yield from _read_genesis(pool, chain_id)
+    except (ApiProblem, Unreachable) as error:  # A genesis that is too large will stay so.
+        raise Unreachable(f"{unproved} ({error}); {advice}") from error
+    except LedgerError as error:
+        raise IntegrityViolation(
+            f"{refusal} its genesis is invalid ({error}); use another node"
+        ) from error
+    key = Asset.key(asset)
+    record = genesis.records.get(key)
+    if isinstance(record, Asset):
+        if record.decimals != claimed:
+            raise IntegrityViolation(
+                f"{refusal} its genesis says {record.decimals}; use another node"
+            )
+        return
+    try:
+        proven = yield from _read_proven_decimals(pool, key, genesis, chain_id)
+    except (ApiProblem, Unreachable) as error:
+        raise Unreachable(f"{unproved} ({error}); try again, or {advice}") from error
     except (ProofRejected, LedgerError, *DECODING_ERRORS) as error:
         raise IntegrityViolation(
             f"{refusal} its proof is invalid ({error}); use another node"
@@ -63,11 +74,20 @@ def prove_decimals(
         raise IntegrityViolation(f"{refusal} its proof {finding}; use another node")
 
 
-def _proven_decimals(proof: bytes, key: bytes, genesis_json: Json, chain_id: str) -> int | None:
-    """Return the decimals of the asset with this state key, or None if the proof lacks it."""
-    genesis = genesis_format.parse_genesis(msgspec.json.encode(genesis_json))
+def _read_genesis(pool: NodePool, chain_id: str) -> Steps[Genesis]:
+    document = yield from pool.get("/v1/genesis")
+    genesis = genesis_format.parse_genesis(msgspec.json.encode(document))
     if genesis_format.chain_id(genesis).hex() != chain_id:
-        raise GenesisError(f"the node's genesis is not that of the chain {chain_id}")
+        raise GenesisError(f"it is not that of the chain {chain_id}")
+    return genesis
+
+
+def _read_proven_decimals(
+    pool: NodePool, key: bytes, genesis: Genesis, chain_id: str
+) -> Steps[int | None]:
+    """Return the decimals of the asset with this state key, or None if the proof lacks it."""
+    path = f"/v1/state/{key.hex()}/proof"
+    proof = yield from pool.send(HttpRequest(path=path, accept=MSGPACK, wait_s=SEAL_WAIT_S))
     # The standalone checker works on plain lists instead of the ledger's types.
     validators = msgspec.msgpack.decode(encode(genesis.validators))
     facts = check_proof(proof, bytes.fromhex(chain_id), validators, checkpoints={})

@@ -158,9 +158,10 @@ def _connection_failure(node: NodeUrl, request: HttpRequest, result: NoResponse)
         return NodeFailure(Unreachable(message), is_permanent=True)
     if isinstance(error, ResponseTooLarge):
         message = (
-            f"the response of {node} to {_describe(request)} exceeds "
-            f"{RESPONSE_BYTES_MAX >> 20} MiB; ask for less, such as a shorter period"
+            f"the response of {node} to {_describe(request)} exceeds {RESPONSE_BYTES_MAX >> 20} MiB"
         )
+        if "/statement" in request.path:
+            message += "; ask for a shorter period"
         return NodeFailure(Unreachable(message), is_permanent=True)
     if reason := _tls_reason(error):
         message = (

@@ -8,6 +8,9 @@ import pytest
 import mbi
 from ledger.records import Asset
 from mbi import ops
+from mbi.sdk.client import run_steps
+from mbi.sdk.proven_decimals import prove_decimals
+from mbi.sdk.transport import async_connections, connections
 from mbi.testing import Devnet
 from tests.cluster.sdk.conftest import MYR, Connect
 from tests.cluster.sdk.proxy import BATCH, Incoming, Proxy, Reply, problem
@@ -72,6 +75,25 @@ def test_sdk_signs_nothing_with_a_false_claim(net: Devnet, proxy: Proxy, connect
 
     proxy.rule = Incoming.forward
     assert alice.pay(bob, Decimal(5), BARS).events[0].data["amount"] == "5"
+
+
+def test_large_genesis_advises_only_stating_the_decimals(
+    net: Devnet, proxy: Proxy, connect: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(connections, "RESPONSE_BYTES_MAX", 100_000)
+    monkeypatch.setattr(async_connections, "RESPONSE_BYTES_MAX", 100_000)
+    proxy.always("/v1/genesis", lambda _: Reply(200, bytes(200_000), {}))
+    with pytest.raises(mbi.Unreachable, match=r"exceeds 64 MiB\); get the number from"):
+        connect(proxy.url).account(net.key("alice")).pay(net.key("bob").address, "5", POINTS)
+
+
+def test_genesis_proves_the_decimals_of_its_assets(net: Devnet, proxy: Proxy) -> None:
+    """A chain that continues an export has no proof before its first block."""
+    proxy.always(PROOFS, lambda _: problem(404, "not_provable_yet"))
+    with mbi.Client(proxy.url) as client:
+        run_steps(client, prove_decimals, MYR, 2, net.network.chain_id, "")
+        with pytest.raises(mbi.IntegrityViolation, match="its genesis says 2"):
+            run_steps(client, prove_decimals, MYR, 3, net.network.chain_id, "")
 
 
 def test_client_asks_for_one_proof_and_none_for_ringgit(
