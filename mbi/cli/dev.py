@@ -1,4 +1,4 @@
-"""The command ``mbi dev``, which runs a temporary network in the foreground and then deletes it."""
+"""The command ``mbi dev``, which runs a local network in the foreground."""
 
 import json
 import os
@@ -15,6 +15,7 @@ from typing import Any, Final
 
 import click
 import psutil
+from msgspec.structs import replace
 
 from ledger.values import grouped_units_text
 from mbi.cli.common.background_stderr import background_stderr
@@ -23,14 +24,29 @@ from mbi.cli.common.keystore import KeyStore
 from mbi.cli.common.output import Output
 from mbi.cli.common.signals import interrupt_on_signals
 from mbi.cli.dev_lines import in_background, new_activity, report_exits_until_stopped
-from mbi.cli.localnet import add_sample, print_sample, warn_of_ignored_variables
+from mbi.cli.localnet import (
+    add_sample,
+    explain_failed_start,
+    print_sample,
+    require_startable,
+    warn_of_edited_genesis,
+    warn_of_ignored_variables,
+)
 from mbi.cli.localnet_options import NETWORK_OPTIONS, NetworkOptions
-from mbi.errors import OutcomeUnknown, Unreachable, UsageError, command_line
+from mbi.errors import OutcomeUnknown, ProcessFailed, Unreachable, UsageError, command_line
 from mbi.localnet import processes
-from mbi.localnet.builder import build_network
+from mbi.localnet.dev_directory import UNFINISHED, create_network, reserve_network
 from mbi.localnet.genesis import DEV_ASSET_DECIMALS
-from mbi.localnet.network import LocalNetwork, chamber_sizes, describe_quorum
+from mbi.localnet.network import (
+    NETWORK_FILE,
+    LocalNetwork,
+    chamber_sizes,
+    describe_quorum,
+    load_network,
+    lock_directory,
+)
 from mbi.localnet.ports import nodes_on_free_ports
+from mbi.sdk.client import Client
 from mbi.sdk.keys import DEV_DIRECTORY_PREFIX
 from node.home.files import PRIVATE_FILE_MODE, lock_for_update, replace_file
 from storage.files import is_directory, is_link, path_exists
@@ -45,33 +61,41 @@ TIMEOUT_OPTION: Final = timeout_option(
 
 @click.command(params=[*NETWORK_OPTIONS, TIMEOUT_OPTION], cls=LocalCommand)
 @click.option(
+    "--dir",
+    "directory",
+    type=PATH,
+    help="Keep the network in this directory, or resume the one that is there.  "
+    "[default: a temporary directory]",
+)
+@click.option(
     "--ready-file",
     type=PATH,
     help="When the network is ready, write its description as JSON to this new file. The file "
     "is deleted on exit.",
 )
-@click.option("--empty", is_flag=True, help="Start without the sample economy.")
+@click.option("--empty", is_flag=True, help="Do not add the sample economy to a new network.")
 @click.option("--quiet", is_flag=True, help="Do not print a line for each transaction.")
 @click.option(
     "--exit-with",
     type=click.IntRange(min=1),
     metavar="PID",
-    help="Stop and delete the network when this process ends, such as the test that starts it.",
+    help="Stop the network when this process ends, such as the test that starts it.",
 )
 @interrupt_on_signals(only_once=True)
 def dev(
     session: Session,
+    directory: Path | None,
     ready_file: Path | None,
     empty: bool,
     quiet: bool,
     exit_with: int | None,
     **values: Any,
 ) -> None:
-    r"""Run a temporary local network until Ctrl-C.
+    r"""Run a local network until Ctrl-C.
 
     The network starts with funded test accounts and a small sample economy, and its data is deleted
-    on exit. For a network that keeps its data, use `mbi localnet`. All nodes listen on 127.0.0.1
-    only.
+    on exit. With --dir, the data is kept, and the same command or `mbi localnet start` resumes the
+    network. All nodes listen on 127.0.0.1 only.
 
     Each transaction gets a line on standard error, with the reason if it failed or was rejected.
     Above 20 a second, the command prints counts instead.
@@ -81,6 +105,7 @@ def dev(
     \b
     Examples:
       mbi dev
+      mbi dev --dir localnet
       mbi dev --validators 7 --observers 2 --seed demo
       mbi dev --government mof,lhdn,jpn --commercial bank-a,bank-b
       mbi dev --port 0 --exit-with $$ --ready-file ready.json &
@@ -95,19 +120,25 @@ def dev(
         last_cleanup = cleanup.enter_context(ExitStack())
         if exit_with is not None:
             cleanup.enter_context(_terminate_with(exit_with, output))
-        nodes = cleanup.enter_context(nodes_on_free_ports(options.plan_nodes, options.port))
-        directory = Path(tempfile.mkdtemp(prefix=DEV_DIRECTORY_PREFIX))
-        cleanup.callback(shutil.rmtree, directory, ignore_errors=True)
-        with output.busy("creating keys, genesis and databases"):
-            network = build_network(directory, nodes, options.seed)
+        if directory is None:
+            directory = Path(tempfile.mkdtemp(prefix=DEV_DIRECTORY_PREFIX))
+            cleanup.callback(shutil.rmtree, directory, ignore_errors=True)
+        elif path_exists(directory) and not is_directory(directory):
+            raise UsageError(f"--dir {directory} is a file; name a directory")
+        directory.resolve().mkdir(parents=True, exist_ok=True, mode=0o700)
+        lock = cleanup.enter_context(ExitStack())
+        lock.enter_context(lock_directory(directory))
+        network = _open_network(output, directory, options, cleanup)
         try:
             children = cleanup.enter_context(
-                processes.run_nodes(network.nodes, timeout_s, on_progress=output.note)
+                processes.run_nodes(network.nodes, timeout_s, output.note, lock)
             )
-            keys = KeyStore(network.accounts_directory)
-            links = {} if empty else add_sample(session, network.nodes[0].http, keys, timeout_s)
+            links = _finish_first_start(session, network, timeout_s, empty=empty)
+            network = _with_current_balances(network, timeout_s)
+        except ProcessFailed as error:
+            raise explain_failed_start(network, network.nodes, error) from None
         except (Unreachable, OutcomeUnknown) as error:
-            advice = 'add --timeout SECONDS, or run: make dev ARGS="--timeout SECONDS"'
+            advice = "add --timeout SECONDS, which for `make dev` belongs in ARGS"
             raise type(error)(f"{error}; to wait longer, {advice}") from error
         document = network.to_json(pids={name: child.pid for name, child in children.items()})
         document["sample"] = links
@@ -123,6 +154,48 @@ def dev(
             if activity is not None:
                 cleanup.enter_context(in_background(activity))
             report_exits_until_stopped(output, network, children)
+
+
+def _open_network(
+    output: Output, directory: Path, options: NetworkOptions, cleanup: ExitStack
+) -> LocalNetwork:
+    """Load or create the network of a locked directory, and reserve it until ``cleanup`` closes."""
+    is_new = not path_exists(directory / NETWORK_FILE)
+    if is_new:
+        nodes = cleanup.enter_context(nodes_on_free_ports(options.plan_nodes, options.port))
+        with output.busy("creating keys, genesis and databases"):
+            create_network(directory, nodes, options.seed)
+    network = load_network(directory)
+    options.require_match(network)
+    warn_of_edited_genesis(output, network)
+    cleanup.enter_context(reserve_network(network))
+    require_startable(network.nodes)
+    if not is_new:
+        output.note(f"resuming the network in {directory}")
+    return network
+
+
+def _finish_first_start(
+    session: Session, network: LocalNetwork, timeout_s: float, *, empty: bool
+) -> dict[str, str]:
+    """Add or complete the sample economy if the network has never been ready. Return its links."""
+    unfinished = network.directory / UNFINISHED
+    if not path_exists(unfinished):
+        return {}
+    keys = KeyStore(network.accounts_directory)
+    links = {} if empty else add_sample(session, network.nodes[0].http, keys, timeout_s)
+    unfinished.rmdir()
+    return links
+
+
+def _with_current_balances(network: LocalNetwork, timeout_s: float) -> LocalNetwork:
+    """Replace the balances of the genesis, which ``network.json`` lists, by those of the ledger."""
+    accounts = []
+    with Client(network.nodes[0].http, timeout=timeout_s) as client:
+        for account in network.accounts:
+            page = client.get(f"/v1/accounts/{account.address}/balances", asset=account.asset)
+            accounts.append(replace(account, balance=page["items"][0]["amount"]))
+    return replace(network, accounts=tuple(accounts))
 
 
 @contextmanager
@@ -211,7 +284,8 @@ def _print_banner(output: Output, network: LocalNetwork, links: dict[str, str]) 
     output.text("Try this in another terminal:", "bold")
     output.row(f"  export MBI_KEYS={key_directory} MBI_NODE={network.nodes[0].http}")
     output.row(f"  {command_line('tx', 'send')} {payment}")
-    output.row(f"  {command_line('account', 'new', 'mary')}")
+    if not path_exists(network.accounts_directory / "mary.pem"):
+        output.row(f"  {command_line('account', 'new', 'mary')}")
     output.text("")
     output.text("Press Ctrl-C to stop the network. Each node also serves a block explorer.")
     output.text(f"Open {network.nodes[0].http}", "bold green")

@@ -4,10 +4,14 @@ from dataclasses import dataclass
 from typing import Final
 
 import click
+from click.core import ParameterSource
 
 from mbi.errors import UsageError
+from mbi.localnet.genesis import DEV_ACCOUNTS, KeySource
 from mbi.localnet.members import plan_named_nodes
-from mbi.localnet.network import PORT_DEFAULT, NodeEntry, plan_nodes
+from mbi.localnet.network import PORT_DEFAULT, LocalNetwork, NodeEntry, plan_nodes
+from mbi.localnet.ports import ANY_PORT
+from storage.files import path_exists
 
 VALIDATORS_DEFAULT: Final = 4
 
@@ -88,3 +92,32 @@ class NetworkOptions:
                 f"--validators {self.validators} contradicts the {members} names; leave it out"
             )
         return nodes
+
+    def require_match(self, network: LocalNetwork) -> None:
+        """Raise :class:`UsageError` if an option that was given contradicts an existing network."""
+        government = [node.name for node in network.nodes if node.chamber == "government"]
+        commercial = [node.name for node in network.nodes if node.chamber == "commercial"]
+        # An observer with a consensus key comes from `mbi localnet node add`, and not from options.
+        observers = [
+            node
+            for node in network.nodes
+            if node.role == "observer" and not path_exists(node.home_path / "keys/validator.pem")
+        ]
+        existing: dict[str, int | list[str]] = {
+            "validators": len(government) + len(commercial),
+            "government": len(government) if isinstance(self.government, int) else government,
+            "commercial": commercial,
+            "observers": len(observers),
+            "port": ANY_PORT if self.port == ANY_PORT else network.nodes[0].ports[0],
+        }
+        problem = f"the network in {network.directory} was created with"
+        advice = "leave that option out to resume it, or choose another --dir for a new network"
+        for name, value in existing.items():
+            source = click.get_current_context().get_parameter_source(name)
+            if source is ParameterSource.COMMANDLINE and getattr(self, name) != value:
+                text = ",".join(value or ["(none)"]) if isinstance(value, list) else value
+                raise UsageError(f"{problem} --{name} {text}; {advice}")
+        if self.seed is not None:
+            first_key = KeySource(self.seed).seed(DEV_ACCOUNTS[0].label).hex()
+            if all(account.private_key != first_key for account in network.accounts):
+                raise UsageError(f"{problem} another --seed, or with none; {advice}")

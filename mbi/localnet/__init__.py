@@ -6,6 +6,7 @@
 * :mod:`~mbi.localnet.genesis` defines the initial organisations, accounts and assets.
 * :mod:`~mbi.localnet.sample` adds a sample economy to a running network.
 * :mod:`~mbi.localnet.builder` writes the network's directory.
+* :mod:`~mbi.localnet.dev_directory` creates and reserves the directory of ``mbi dev``.
 * :mod:`~mbi.localnet.compose` describes a network for Docker Compose.
 * :mod:`~mbi.localnet.processes` starts, stops and queries the node processes.
 

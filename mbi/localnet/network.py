@@ -116,7 +116,7 @@ class FundedAccount(Struct, frozen=True):
     """The Ed25519 seed in hex. It is included in ``network.json`` and ``mbi dev --json``."""
     asset: str
     balance: str
-    """Initial balance in minor units, as a decimal string."""
+    """Balance in minor units, as a decimal string. ``network.json`` has the initial one."""
 
     def __repr__(self) -> str:
         # Omit the private key, so that it cannot appear in logs or tracebacks.

@@ -47,7 +47,7 @@ RECORD_COMMANDS: Final = {
 
 SECTIONS: Final = {
     "Run a local network": {
-        "dev": CommandEntry("mbi.cli.dev", "Run a temporary local network until Ctrl-C."),
+        "dev": CommandEntry("mbi.cli.dev", "Run a local network until Ctrl-C."),
         "localnet": CommandEntry(
             "mbi.cli.localnet", "Create and run a local network in the background."
         ),
