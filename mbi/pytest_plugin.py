@@ -1,7 +1,11 @@
-"""The pytest plugin, which pytest loads automatically when this package is installed."""
+"""The pytest plugin, which pytest loads automatically when this package is installed.
+
+A test may mock anything, such as ``Path.open`` or ``time.sleep``. The plugin therefore reads the
+logs and stops the nodes only after all fixtures of the test have ended, and have undone its mocks.
+"""
 
 import time
-from collections.abc import Generator, Iterator
+from collections.abc import Generator
 from typing import TYPE_CHECKING, Final
 
 import pytest
@@ -11,32 +15,59 @@ if TYPE_CHECKING:
     from mbi.testing import Devnet
 
 REPORT_LINES: Final = 20
-_NETWORK: Final = pytest.StashKey["LocalNetwork"]()
+REPORT_TITLE: Final = "devnet: the last transactions that had no effect"
+_DEVNET: Final = pytest.StashKey["Devnet"]()
 """The network of a test, while it is running."""
+_FAILURE: Final = pytest.StashKey[pytest.TestReport]()
+"""The report with which a test that has a network has failed."""
 
 
 @pytest.fixture
-def devnet(request: pytest.FixtureRequest) -> "Iterator[Devnet]":  # noqa: UP037 - quoted for inspect.signature
+def devnet(request: pytest.FixtureRequest) -> "Devnet":  # noqa: UP037 - quoted for inspect.signature
     """Run a new network with one validator for the duration of a test."""
     # Test runs that do not use the fixture should not pay for this import.
     from mbi.testing import Devnet
 
-    with Devnet() as running:
-        request.node.stash[_NETWORK] = running.network
-        yield running
-        del request.node.stash[_NETWORK]
+    running = Devnet()
+    request.config.add_cleanup(running.__exit__)  # Ctrl-C skips the teardown hook.
+    request.node.stash[_DEVNET] = running.__enter__()
+    return running
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(
     item: pytest.Item,
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Add the transactions that had no effect to the report of a failed test that has a network."""
+    """Remember that a test with a network has failed. An error here would end the whole run."""
     report = yield
-    if report.failed and _NETWORK in item.stash:
-        title = "devnet: the last transactions that had no effect"
-        report.sections.append((title, _describe_transactions(item.stash[_NETWORK])))
+    if report.failed and _DEVNET in item.stash:
+        item.stash[_FAILURE] = report
     return report
+
+
+@pytest.hookimpl(wrapper=True, trylast=True)
+def pytest_runtest_teardown(item: pytest.Item) -> Generator[None]:
+    """Stop the network of a test. If the test has failed, first add to its report."""
+    try:
+        return (yield)
+    finally:
+        if running := item.stash.get(_DEVNET, None):
+            del item.stash[_DEVNET]
+            try:
+                _report_transactions(item, running.network)
+            finally:
+                running.__exit__()
+
+
+def _report_transactions(item: pytest.Item, network: "LocalNetwork") -> None:  # noqa: UP037 - as above
+    if (failure := item.stash.get(_FAILURE, None)) is None:
+        return
+    del item.stash[_FAILURE]  # Another plugin may run the test again.
+    text = _describe_transactions(network)
+    if failure.when == "setup":  # pytest shows no output of the teardown after such an error.
+        failure.sections.append((REPORT_TITLE, text))
+    else:
+        item.add_report_section("teardown", f"{REPORT_TITLE} before", text)
 
 
 def _describe_transactions(network: "LocalNetwork") -> str:  # noqa: UP037 - as above
