@@ -110,6 +110,18 @@ def _now_ms(pool: NodePool, status: Json, read_genesis: Steps[Json]) -> Steps[in
     return int(status["now_ms"])
 
 
+def is_development_chain(pool: NodePool, status: Json) -> Steps[bool]:
+    """Return whether the genesis proves a status's claim that this is a development network."""
+    if not status["dev"]:  # The genesis of another network can be huge, and is not downloaded.
+        return False
+    try:
+        genesis = yield from pool.get("/v1/genesis")
+        _verify_development_genesis(genesis, status["chain_id"])
+    except MbiError:
+        return False
+    return True
+
+
 def _verify_development_genesis(document: Json, expected_chain_id: str) -> None:
     from ledger import genesis as genesis_format  # This import is slow and rarely needed.
 

@@ -24,8 +24,9 @@ export function UnknownTransaction({ id, transaction, status }) {
     <h1>This node has no record of this transaction</h1>
     <${StatusLabel}>Unknown<//>
     <p class="lead">
-      The transaction is in no block of this node. It may have expired, because a node soon forgets
-      an expired transaction. It may also be pending at another node, or never have been submitted.
+      The transaction is in no block of this node. If it was rejected or is a duplicate, the response to
+      its submission had the reason. It may also have expired and been forgotten, be pending at another
+      node, or never have been submitted.
       If this is the hash of a document, check the document under <a href="verify">Verify</a> instead.
     </p>
     ${!status.ready && html`<p class="lead bad">${notReady}</p>`}
@@ -53,6 +54,11 @@ const PRUNED_ADVICE = html`<p>
 function ExpiryRule({ transaction, status }) {
   const latestOldExpiryMs = transaction.first_time_ms + VALIDITY_WINDOW_MS_MAX;
   const later = status.ready ? "come back when a block is dated after it" : "ask another node, because this one is not ready";
+  const oldChainStep = html`<li>
+    Check that the expiry is after <b>${instant(latestOldExpiryMs)}</b>. Otherwise the
+    transaction may belong to an old chain that this one continues from an export, and may have paid
+    there. Ask the operators to look it up before you sign it again or refund it.
+  </li>`;
   return html`
     <p>If you can do neither, or the node rejects the repeat, decide by the transaction's expiry:</p>
     <ol class="steps">
@@ -64,11 +70,7 @@ function ExpiryRule({ transaction, status }) {
         Compare it with the time of this node's latest block, <b>${instant(status.time_ms)}</b>.
         If the expiry is not earlier, it may still succeed, so ${later}.
       </li>
-      <li>
-        Check that the expiry is after <b>${instant(latestOldExpiryMs)}</b>. Otherwise the
-        transaction may belong to an old chain that this one continues from an export, and may have paid
-        there. Ask the operators to look it up before you sign it again or refund it.
-      </li>
+      ${!status.dev && oldChainStep}
       <li>Check that the id is exact, and that the transaction was signed for this network.</li>
       <li>
         If it passes all these checks, it has had no effect on this chain and never will. You may then sign

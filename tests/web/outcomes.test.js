@@ -45,7 +45,13 @@ test("in Kuala Lumpur, a signed payment's expiry is compared with times as the c
   const decoded = mbi("tx", "decode", "signed.json");
   const [id] = decoded.match(/\b[0-9a-f]{64}\b/);
   const [expiry] = decoded.match(/valid until.*/)[0].match(COMMAND_TIME);
-  const text = await read(`tx/${id}`, /decide by the transaction's expiry/);
+  const onDevelopmentNetwork = await read(`tx/${id}`, /If it was rejected.*decide by the transaction's expiry/s);
+  assert.doesNotMatch(onDevelopmentNetwork, /old chain/);
+
+  const production = { ...(await client.request("/v1/status")), dev: false };
+  await page.route("**/v1/status", (route) => route.fulfill({ json: production }));
+  const text = await read(`tx/${id}`, /may belong to an old chain/);
+  await page.unrouteAll();
   const [latestBlock, oldChainsEnd, start] = text.match(COMMAND_TIME);
   assert.ok(start <= latestBlock && latestBlock < expiry, "as printed, the payment has not expired");
   assert.equal(Date.parse(oldChainsEnd) - Date.parse(start), 600_000);

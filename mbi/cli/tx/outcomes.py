@@ -12,10 +12,16 @@ from mbi.cli.common.output import node_text
 from mbi.cli.common.uncertainty import brief_node_errors, reporting_outcome
 from mbi.errors import DuplicateTransaction, OperationFailed
 from mbi.results import Json
-from mbi.sdk.queries import may_be_pruned, validate_transaction_id
+from mbi.sdk.client import run_steps
+from mbi.sdk.queries import is_development_chain, may_be_pruned, validate_transaction_id
 
 WAIT_TIMEOUT_S: Final = 30.0
 """Default time to wait for a transaction to be finalized."""
+UNKNOWN_CAUSES: Final = (
+    "the node has no record of this transaction. If it was rejected or is a duplicate, the "
+    "response to its submission had the reason. It may also have expired, be pending at another "
+    "node, or never have been submitted"
+)
 
 
 @brief_node_errors()
@@ -190,19 +196,26 @@ def advice_after_waiting(session: Session, transaction_id: str) -> str:
     later = "ask again later"
     if not status["ready"]:
         later = f"ask another node, because this one is not ready: {node_text(status['reason'])}"
+    warning = old_chain_warning(session, status, document)
+    beware = f"Beware: {warning}. " if warning else ""
+    old_chain_condition = "; (4) no old chain has executed it" if warning else ""
     return (
         f"to get a definite answer, {safe_repeat}. If you cannot, or the node rejects the repeat, "
         "find its expiry, which the earlier error or `mbi tx decode` prints. This node's latest "
         f"block is dated {time_text(status['time_ms'])}. Unless the expiry is earlier, {later}. "
-        f"Beware: {old_chain_warning(document)}. Sign it again, with the same idempotency key if "
-        "it had one, only if all of this is true: (1) its expiry is earlier than that block; "
-        f"(2) its id is exact; (3) it was signed for the network at {session.client().url}; "
-        "(4) no old chain has executed it"
+        f"{beware}Sign it again, with the same idempotency key if it had one, only if all of this "
+        "is true: (1) its expiry is earlier than that block; (2) its id is exact; (3) it was "
+        f"signed for the network at {session.client().url}{old_chain_condition}"
     )
 
 
-def old_chain_warning(document: Json) -> str:
-    """Return the warning about an unknown transaction, for a document whose history starts at 0."""
+def old_chain_warning(session: Session, status: Json, document: Json) -> str | None:
+    """Return the warning about an unknown transaction, for a document whose history starts at 0.
+
+    A development network needs none, because its money is only for tests.
+    """
+    if run_steps(session.client(), is_development_chain, status):
+        return None
     began_ms = document["first_time_ms"]
     # The user may know only the expiry, which can lie after the old chain's last block.
     latest_expiry_ms = began_ms + VALIDITY_WINDOW_MS_MAX

@@ -1,6 +1,7 @@
 """What a command says and returns if it cannot report an outcome. Nothing may invite a repeat."""
 
 import io
+import json
 import os
 import re
 import shlex
@@ -10,8 +11,12 @@ from pathlib import Path
 from typing import IO
 
 import pytest
+from msgspec.structs import replace
 
+from ledger.genesis import Genesis, chain_id, genesis_json
 from mbi import Client, Key, OutcomeUnknown, Unreachable, cli
+from mbi.results import Json
+from tests.support.genesis import make_genesis
 from tests.unit.mbi.commands import mbi, mbi_error, mbi_json
 from tests.unit.mbi.fake_node import (
     ID,
@@ -192,7 +197,8 @@ def test_unknown_transaction_may_still_succeed(node: FakeNode, first_height: int
     node.documents[LOOKUP]["first_time_ms"] = 1
     for option in ("", "--json"):
         warnings = mbi(f"tx status {ID} {option}", 4).err
-        assert re.match(f"warning: .*may still succeed.*mbi tx wait {ID}\n", warnings)
+        assert re.match("the node has no record .* rejected .* had the reason", warnings)
+        assert re.search(f"\nwarning: .*may still succeed.*mbi tx wait {ID}\n", warnings)
         assert ("ask an archive" if first_height else "only the old chain knows") in warnings
     advice = unknown_outcome(f"tx wait {ID} --timeout 0.01")
     assert "signed file again if you have one (never the draft)" in advice
@@ -236,6 +242,25 @@ def test_warning_about_an_export_names_the_latest_expiry(node: FakeNode, line: s
     message = mbi(line, 4).err
     assert "this chain began at 2001-09-09T01:46:40.000Z" in message
     assert "can be as late as 2001-09-09T01:56:40.000Z" in message
+
+
+@pytest.mark.parametrize("line", [f"tx wait {ID}", f"tx status {ID}"])
+def test_only_a_proven_development_network_lacks_the_warning_about_an_export(
+    node: FakeNode, monkeypatch: pytest.MonkeyPatch, line: str
+) -> None:
+    def is_warned(chain: Genesis, served: bytes | Json) -> bool:
+        node.status |= {"dev": True, "chain_id": chain_id(chain).hex()}
+        node.documents["/v1/genesis"] = served
+        return "old chain" in mbi(line, 4).err
+
+    node.documents[LOOKUP] |= {"status": "unknown", "first_height": 0, "first_time_ms": 10**12}
+    monkeypatch.setattr("mbi.cli.tx.outcomes.WAIT_TIMEOUT_S", 0.01)
+    development = make_genesis()
+    production = replace(development, dev=False)
+    assert not is_warned(development, json.loads(genesis_json(development)))
+    assert is_warned(production, json.loads(genesis_json(development)))
+    assert is_warned(production, json.loads(genesis_json(production)))
+    assert is_warned(development, problem(500, "internal_error"))
 
 
 @pytest.mark.parametrize(
