@@ -16,6 +16,7 @@ MEMORY_BYTES_MAX: Final = 8 * 1024 * 1024
 so a client that waits for an outcome gets its message even during a flood of failures."""
 ENTRY_OVERHEAD_BYTES: Final = 180
 """Estimated memory of an entry without its message: the id, and its place in the dictionary."""
+FORGOTTEN: Final = "this node has forgotten the details of the error, such as any amounts"
 
 
 class FailureMessages:
@@ -34,8 +35,8 @@ class FailureMessages:
             self._memory_bytes -= _entry_bytes(evicted)
 
     def get(self, transaction_id: Digest) -> str:
-        """Return the message of a transaction, or an empty string if it is not remembered."""
-        return self._messages.get(transaction_id, "")
+        """Return the message of a transaction, or ``FORGOTTEN``."""
+        return self._messages.get(transaction_id, FORGOTTEN)
 
 
 def _entry_bytes(message: str) -> int:

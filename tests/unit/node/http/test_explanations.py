@@ -67,7 +67,7 @@ def test_every_route_and_the_log_give_the_same_detail(
     assert [(other["id"], other["detail"]) for other in others] == 6 * [(outcome["id"], detail)]
 
     served.node.core.failure_messages = FailureMessages()  # As after a restart.
-    assert served.submit(wire)["detail"] == detail.removeprefix(f"{OVERDRAFT}; ")
+    assert served.submit(wire)["detail"] == detail.replace(OVERDRAFT, failure_messages.FORGOTTEN)
 
 
 def test_the_sdk_gives_the_reason(served: Served) -> None:
@@ -105,7 +105,8 @@ def test_the_oldest_messages_are_forgotten_by_size(monkeypatch: pytest.MonkeyPat
     ids = [Digest(bytes([number]) * 32) for number in range(5)]
     for transaction_id in ids:
         messages.add(transaction_id, "x" * 4_000)
-    assert [len(messages.get(id_)) for id_ in ids] == [0, 0, 0, 4_000, 4_000]
+    expected = 3 * [failure_messages.FORGOTTEN] + 2 * ["x" * 4_000]
+    assert [messages.get(id_) for id_ in ids] == expected
 
 
 def test_rejections_and_duplicates_are_logged_with_their_request_ids(
