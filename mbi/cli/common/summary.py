@@ -3,12 +3,15 @@
 An operation on a settlement contains only an id, and a simulation shows only what a transaction
 changes at once. Some operations also allow another account to act later, without a further
 signature. These descriptions use only the operations and the checked terms of settlements, so they
-work offline, and a node cannot suppress them.
+work offline, and a node cannot suppress them. Only the keys that an account loses are the node's
+word.
 """
 
 from collections.abc import Iterator
+from contextlib import suppress
 
-from ledger.instruments.accounts import SetKeys
+from ledger.errors import LedgerError
+from ledger.instruments.accounts import SetKeys, address_of
 from ledger.instruments.assets import Burn, Mint, Transfer
 from ledger.instruments.freezes import LIFT_FREEZE, FreezeAccount, RecoverAccount
 from ledger.instruments.orders import OrderHold
@@ -19,17 +22,23 @@ from ledger.instruments.settlements import (
     ProposeSettlement,
 )
 from ledger.instruments.titles import ChargeTitle, RegisterTitle
+from ledger.json_codec import from_json
 from ledger.operation import Operation
+from ledger.records import Account, KeyWeight
 from ledger.values import TITLE_SEPARATOR, Address, format_address, time_text
 from mbi.cli.common.node_view import NodeView
+from mbi.errors import ApiProblem, Unreachable
 from mbi.sdk.simulation import has_wrong_secret
+
+KeyReplacement = SetKeys | RecoverAccount
+"""The operations that replace all keys of an account."""
 
 
 def summarize(view: NodeView, operation: Operation, actor: Address) -> dict[str, str]:
-    """Describe everything that an operation moves or pledges. The result is empty if it does not.
+    """Describe everything that an operation moves, pledges or hands over. The result may be empty.
 
     Args:
-        view: Provides the decimals of assets and the terms of settlements.
+        view: Provides the decimals of assets, the terms of settlements and the keys of accounts.
         operation: The operation.
         actor: The account on whose behalf the operation runs.
     """
@@ -42,6 +51,10 @@ def summarize(view: NodeView, operation: Operation, actor: Address) -> dict[str,
             return {"burns": view.amount_text(amount, asset)}
         case RegisterTitle():
             return dict(_first_shares(view, operation))
+        case SetKeys():
+            return dict(_key_changes(view, operation, actor))
+        case RecoverAccount():
+            return dict(_key_changes(view, operation, operation.account))
         case ChargeTitle(title=title, owners=owners, holder=holder):
             # The owners need not include the acting account, under which the summary appears.
             names = " and ".join(map(format_address, dict.fromkeys(owners)))
@@ -56,6 +69,35 @@ def _first_shares(view: NodeView, registration: RegisterTitle) -> Iterator[tuple
     for number, share in enumerate(registration.owners, start=1):
         shares = view.amount_text(share.shares, title)
         yield f"issues to owner {number}", f"{shares} to {format_address(share.owner)}"
+
+
+def _key_changes(
+    view: NodeView, replacement: KeyReplacement, account: Address
+) -> Iterator[tuple[str, str]]:
+    """Yield a label and a text for the account, each key that it loses, and each that it gets."""
+    yield "replaces", f"all keys of {format_address(account)}"
+    present = _present_keys(view, account)
+    if not present:
+        yield "removes", "every key that is not listed here; the present keys are unknown"
+    listed = {key.public_key for key in replacement.keys}
+    removed = [key for key in present if key.public_key not in listed]
+    for number, key in enumerate(removed, start=1):
+        yield f"removes key {number}", key.public_key.hex()
+    for number, key in enumerate(replacement.keys, start=1):
+        yield f"sets key {number}", f"{key.public_key.hex()} with weight {key.weight}"
+        # Hex digits have no checksum, but the address that `mbi keys show` prints has one.
+        address = format_address(address_of(key.public_key))
+        yield f"address of key {number}", f"{address}; compare it with its owner's"
+    thresholds = f"transfer {replacement.transfer_threshold}, admin {replacement.admin_threshold}"
+    yield "thresholds", thresholds
+
+
+def _present_keys(view: NodeView, account: Address) -> tuple[KeyWeight, ...]:
+    """Return the keys that the node reports for an account, or none if it does not."""
+    with suppress(ApiProblem, Unreachable, LedgerError):
+        if found := view.get(f"/v1/accounts/{format_address(account)}"):
+            return from_json(Account, found["account"]).keys
+    return ()
 
 
 def _summarize_settlement(view: NodeView, operation: Operation, actor: Address) -> dict[str, str]:

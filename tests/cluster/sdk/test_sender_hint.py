@@ -20,7 +20,7 @@ def rotated(net: Devnet) -> tuple[Key, Key]:
     old.save("old.pem")
     new.save("new.pem")
     net.account("alice").pay(register(net, old), "1.00", MYR)
-    changed = mbi(f"tx op set_keys --keys '{new.public_key.hex()} 1' --from ./old.pem --wait")
+    changed = mbi(f"tx op set_keys --keys '{new.public_key.hex()} 1' --from ./old.pem --yes")
     assert f"stays {old.address}, so give it as --sender" in " ".join(changed.err.split())
     return old, new
 
