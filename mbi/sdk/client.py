@@ -116,7 +116,9 @@ class Client:
             *more_signers: Further keys that sign every transaction. Each belongs to the sending
                 account, or to another account that an operation names in its field ``source``.
             address: The sending account. The default is the account that was registered with
-                ``signer`` as its only key.
+                ``signer`` as its only key. With that default, sending raises
+                :class:`mbi.UsageError` for a further key that belongs to no account that must
+                sign, because the first officer of a shared account would pay from his own.
         """
         return Account(Sender(self._pool, (signer, *more_signers), address), self._run)
 

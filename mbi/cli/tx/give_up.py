@@ -25,6 +25,7 @@ from mbi.cli.common.key_hints import strangers_hint
 from mbi.cli.common.output import node_text
 from mbi.cli.common.uncertainty import reporting_outcome, unknown_outcome
 from mbi.cli.tx.connecting import first_contact, sending_client_options
+from mbi.cli.tx.default_sender import reject_foreign_keys
 from mbi.cli.tx.files import UnsignedTransaction, write_file
 from mbi.cli.tx.outcomes import WAIT_TIMEOUT_S, given_up_text
 from mbi.cli.tx.sender_keys import read_sender_keys
@@ -111,6 +112,8 @@ def give_up(
     address = format_address(resolve_sender(session, sender) or address_of(keys[0].public_key))
     with first_contact(session):
         session.view.require_node()
+    if sender is None:
+        reject_foreign_keys(session, [signer.public_key for signer in keys], idempotency_keys=[key])
     _reject_capitals(session, address, key)
     receipt = _earlier_receipt(session, address, key)
     if receipt is None:

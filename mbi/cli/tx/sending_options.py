@@ -16,7 +16,8 @@ from mbi.errors import UsageError
 SENDER_OPTION: Final = click.Option(
     ["--sender"],
     metavar="ADDRESS",
-    help="The sending account.  [default: the account of the first signing key]",
+    help="The sending account. A shared account must be named.  [default: the first signing "
+    "key's own account]",
 )
 COSIGNER_OPTION: Final = click.Option(
     ["--cosigner", "cosigners"],

@@ -20,6 +20,7 @@ from ledger.values import DAY_MS, Address, PublicKey, parse_address
 from mbi.cli.common.base import Session
 from mbi.cli.common.signals import stop_after_ctrl_c
 from mbi.cli.common.units import parse_time, relative_time_text
+from mbi.cli.tx.default_sender import reject_foreign_keys
 from mbi.cli.tx.files import UnsignedTransaction
 from mbi.errors import UsageError
 from mbi.sdk.simulation import claims, require_time_left, require_valid_signatures, signature_states
@@ -81,7 +82,8 @@ def prepare(
         The transaction with blank signatures. Signing it does not change its id.
 
     Raises:
-        UsageError: ``at`` is malformed, has passed, or is too far ahead.
+        UsageError: ``at`` is malformed, has passed, or is too far ahead, or the draft has no
+            sender and a signer suggests another than the default.
         LedgerError: Every node would reject the transaction, or an asset id is malformed.
     """
     validate_asset_ids(tuple(draft.operations), "operations")
@@ -98,7 +100,16 @@ def prepare(
         cosigners=signers,
         idempotency_key=draft.idempotency_key or "",
     )
-    return decode_transaction(chain_id, wire)
+    decoded = decode_transaction(chain_id, wire)
+    if draft.sender is None:
+        reject_foreign_keys(
+            session,
+            signers,
+            operations=draft.operations,
+            idempotency_keys=[draft.idempotency_key] if draft.idempotency_key else [],
+            is_draft=True,
+        )
+    return decoded
 
 
 def signed_by(

@@ -7,7 +7,7 @@ from typing import Final
 
 from ledger.errors import AccountUnknown, InsufficientSignatures, TooLarge, quote_input
 from ledger.operation import Operation
-from ledger.values import TIME_MS_MAX
+from ledger.values import TIME_MS_MAX, PublicKey
 from mbi.errors import (
     ApiProblem,
     DuplicateTransaction,
@@ -22,6 +22,7 @@ from mbi.errors import (
 )
 from mbi.results import Json, Receipt
 from mbi.sdk import queries
+from mbi.sdk.default_sender import Doubt, find_advice, find_doubt, find_foreign_key, refusal_error
 from mbi.sdk.keys import Signer, default_address
 from mbi.sdk.requests import Request, validate_address
 from mbi.sdk.sending.batch import BATCH_TRANSACTIONS_MAX
@@ -55,10 +56,14 @@ class Sender:
         validate_address(self.address)
         self._pool = pool
         self._signers = signers
+        self._may_have_foreign_keys = address is None and len(signers) > 1
+        self._resolved: set[Doubt] = set()
+        """The doubts about keys that a node has resolved, so that it is asked only once."""
 
     def send(self, request: Request) -> Steps[Receipt]:
         """Send one request, and return its receipt or raise its error."""
         submission = yield from self._prepare(request)
+        yield from self._reject_foreign_keys([submission])
         return (yield from _complete(self._pool, submission))
 
     def send_many(self, requests: Iterable[Request]) -> Steps[list[Result]]:
@@ -79,6 +84,7 @@ class Sender:
             if key is not None and count > 1:
                 raise UsageError(f"nothing was sent, because {count} requests have the key {key}")
         _reject_shared_secrets(submissions)
+        yield from self._reject_foreign_keys(submissions)
         return (yield from _complete_all(self._pool, submissions, is_list=True))
 
     def give_up(self, idempotency_key: str) -> Steps[Receipt]:
@@ -86,6 +92,7 @@ class Sender:
         idempotency_key = plain_text(idempotency_key)
         try:
             submission = yield from self._submission((), Request(idempotency_key=idempotency_key))
+            yield from self._reject_foreign_keys([submission])
             return (yield from _complete(self._pool, submission))
         except UsageError, IdempotencyConflict:
             raise
@@ -95,6 +102,23 @@ class Sender:
                 f"the idempotency key {idempotency_key} may not be given up yet, so its request "
                 f"may still take effect; do not refund it, and repeat this call: {describe(error)}"
             ) from error
+
+    def _reject_foreign_keys(self, submissions: Sequence[Submission]) -> Steps[None]:
+        """Raise :class:`UsageError` if a key suggests another sender than the default."""
+        if not self._may_have_foreign_keys:
+            return
+        signers = [PublicKey(signer.public_key) for signer in self._signers]
+        transactions = [item.transaction for item in submissions]
+        for transaction in transactions:
+            doubt = find_doubt(signers, transaction.decoded.transaction.operations)
+            if doubt is None or doubt in self._resolved:
+                continue
+            if foreign_key := (yield from find_foreign_key(self._pool, doubt)):
+                keys = [item.idempotency_key for item in transactions if item.idempotency_key]
+                option = "`client.account(..., address=ADDRESS)`"
+                advice = yield from find_advice(self._pool, self.address, keys, option)
+                raise refusal_error(doubt, foreign_key, advice)
+            self._resolved.add(doubt)
 
     def _prepare(self, request: Request) -> Steps[Submission]:
         """Validate a request by building its transaction, which is signed only later."""

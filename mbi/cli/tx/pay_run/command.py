@@ -7,7 +7,7 @@ import click
 
 from ledger.errors import TooLarge, quote_input
 from ledger.instruments.accounts import address_of
-from ledger.values import format_address
+from ledger.values import PublicKey, format_address
 from mbi.cli.common.base import (
     KEY_OPTIONS,
     OFFLINE_OPTIONS,
@@ -21,6 +21,8 @@ from mbi.cli.common.confirm import YES_OPTION
 from mbi.cli.common.staleness import stale_reason
 from mbi.cli.common.uncertainty import reporting_outcome
 from mbi.cli.tx.connecting import first_contact, sending_client_options
+from mbi.cli.tx.default_sender import reject_foreign_keys
+from mbi.cli.tx.operation_options import resolve_public_key
 from mbi.cli.tx.outcomes import WAIT_TIMEOUT_S
 from mbi.cli.tx.pay_run.job import Job
 from mbi.cli.tx.pay_run.options import Options
@@ -166,6 +168,14 @@ def send_many(
     keys = [session.keys.open(signer) for signer in options.signers]
     address = resolve_sender(session, options.sender) or address_of(keys[0].public_key)
     run = PayRun(name, format_address(address), asset, source.payments)
+    if options.sender is None:
+        later_keys = [bytes.fromhex(resolve_public_key(session, key)) for key in options.cosigners]
+        reject_foreign_keys(
+            session,
+            [*(key.public_key for key in keys), *map(PublicKey, later_keys)],
+            idempotency_keys=(line.key for line in run.lines),
+            run_name=name,
+        )
     session.interruption_advice = f"nothing was paid; {SAFE_TO_REPEAT}"
     with Client(session.settings.node, **sending_client_options(session)) as client:
         # If this fails, no result is written, because it could show paid lines as not sent.
