@@ -394,7 +394,7 @@ test("freezes and recoveries are shown on the account's page and in the log of o
   await page.getByLabel("Asset").selectOption({ label: "All activity" });
   await waitForText(page, /Frozen by order of two agencies until \d.*froze the account of dave/s);
   await assertAccessible(page);
-  sendOperation(`recover_account ${order} --from issuer --keys dave\t1`);
+  sendOperation(`recover_account ${order} --from issuer --keys dave\t1 --yes`);
   sendOperation(`freeze_account ${order} --basis Paid --until 0`);
   await waitForText(page, /lifted the freeze of dave.*ordered new keys for dave/s);
   // The notice and the list come from separate requests, so either can change first.
