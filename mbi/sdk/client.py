@@ -3,7 +3,7 @@
 import ssl
 import threading
 import time
-from collections.abc import Callable, Generator, Iterable, Mapping
+from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from concurrent import futures
 from contextlib import closing
 from datetime import datetime
@@ -17,7 +17,7 @@ from mbi.sdk import queries, settlements, simulation, streams, used_keys
 from mbi.sdk.keys import Signer
 from mbi.sdk.requests import Request
 from mbi.sdk.sending.delivery import attempt_alone
-from mbi.sdk.sending.sender import Sender, submit
+from mbi.sdk.sending.sender import Sender, submit, submit_many
 from mbi.sdk.steps import Attempt, Emit, Exchange, Gather, Read, Share, Sleep, Step, Steps
 from mbi.sdk.transactions import Transaction
 from mbi.sdk.transport.connections import BlockingStream, Connections
@@ -439,6 +439,13 @@ def believe_decimals(client: Client) -> None:
 def run_steps[T](client: Client, function: Callable[..., Steps[T]], *arguments: object) -> T:
     """Run ``function(pool, *arguments)`` with a client's nodes, for the ``mbi`` command."""
     return client._run(function(client._pool, *arguments))  # noqa: SLF001 - its own module
+
+
+def submit_all(
+    client: Client, transactions: Sequence[Transaction]
+) -> list[Receipt | TransactionError]:
+    """Send signed transactions as :meth:`Account.send_many` would, for the ``mbi`` command."""
+    return run_steps(client, submit_many, transactions)
 
 
 def _start_in_thread[T](function: Callable[[], T]) -> futures.Future[T]:

@@ -35,8 +35,7 @@ from mbi.errors import (
 from mbi.pay_run.anchor import find_anchor
 from mbi.pay_run.run import BATCH_LINES, Advance, Line, PayRun, anchor_reference
 from mbi.results import Receipt
-from mbi.sdk.client import Client, run_steps
-from mbi.sdk.sending.sender import submit_many
+from mbi.sdk.client import Client, submit_all
 
 NEW_BLOCK_WAIT_S: Final = 60.0
 """How long an approval waits for a new block. By default, an idle chain has one every 30 s."""
@@ -121,7 +120,7 @@ class ApprovalSender:
         stop_after_ctrl_c()
         for line, transaction in zip(batch, transactions, strict=True):
             line.transaction_id = transaction.id
-        _send_lines(batch, lambda: run_steps(self._client, submit_many, transactions))
+        _send_lines(batch, lambda: submit_all(self._client, transactions))
         if any(line.reason == Expired.code for line in batch):
             raise OperationFailed("the window of the approval has closed")
 
