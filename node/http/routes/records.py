@@ -8,7 +8,8 @@ from ledger.instruments.anchors import Anchor
 from ledger.instruments.attestations import Attestation
 from ledger.instruments.organisations import Licence
 from ledger.records import Account, Asset, Organisation, Record
-from node.http.problems import NotFound
+from ledger.values import Address
+from node.http.problems import InvalidParameter, NotFound
 from node.http.routing import KeyedRecord, Page, PageRequest, get
 from node.node import Node
 
@@ -76,9 +77,20 @@ async def licences(node: Node, page: PageRequest) -> Page[Licence]:
 
 
 @get("/v1/anchors")
-async def anchors(node: Node, page: PageRequest) -> Page[KeyedRecord[Anchor]]:
-    """List all anchors, which are the document hashes that accounts have recorded."""
-    return read_records(node, Anchor, page)
+async def anchors(
+    node: Node, page: PageRequest, account: Address | None = None, prefix: str = ""
+) -> Page[KeyedRecord[Anchor]]:
+    """List the anchors, which are the document hashes that accounts have recorded.
+
+    Args:
+        account: List only the anchors of this account.
+        prefix: List only the references that start with this text. It requires `account`.
+    """
+    if prefix and account is None:
+        raise InvalidParameter("prefix: this parameter requires account")
+    start = Anchor.key(account or b"", prefix)
+    keys = node.state.keys(start, page.after, descending=page.descending)
+    return page_of_records(node, Anchor, keys, page.limit, start)
 
 
 @get("/v1/attestations")

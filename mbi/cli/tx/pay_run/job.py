@@ -18,7 +18,7 @@ from mbi.cli.tx.pay_run.memos import reject_changed_memos
 from mbi.cli.tx.pay_run.options import Options
 from mbi.cli.tx.pay_run.paying import ApprovalSender, KeySender, Sender, anchor_list, pay_lines
 from mbi.cli.tx.pay_run.preview import describe_run
-from mbi.cli.tx.pay_run.repeats import RepeatCheck
+from mbi.cli.tx.pay_run.repeats import reject_repeat
 from mbi.cli.tx.pay_run.revisions import require_latest_list
 from mbi.cli.tx.pay_run.statement import PAID_ADDRESS_MISSING, StatementCheck
 from mbi.cli.tx.pay_run.trial import try_run
@@ -57,7 +57,6 @@ class Job:
         self._keys = keys
         self._approval: Approval | None = None
         self._statement = StatementCheck(session, client, run)
-        self._repeats = RepeatCheck(session, client, run, options.again_after)
         self.has_results = False
         """Whether the lines have been tried or paid, and not just refused or shown."""
         with _before_paying():
@@ -122,7 +121,7 @@ class Job:
         with _before_paying():
             if run.is_anchored:  # Any other list is refused for every conflict.
                 reject_changed_memos(self._client, run)
-            self._repeats.require_expected()
+            reject_repeat(self._session, self._client, run, self._options)
         require_payable(session, run, self._payer, self._signers(), self._options)
         if run.has_work and self._approval is not None:
             officers.require_time_left(session, self._approval)
@@ -226,7 +225,7 @@ class Job:
             )
         with _before_paying():
             reject_changed_memos(self._client, run)
-            self._repeats.require_expected()
+            reject_repeat(self._session, self._client, run, self._options)
 
     def _look_up_times(self) -> None:
         try:

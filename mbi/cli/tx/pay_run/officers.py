@@ -92,7 +92,7 @@ def pass_on(session: Session, run: PayRun, approval: Approval, options: Options)
         correction = f"; he adds --revision {run.revision} once he has checked the correction"
     repeat = ""
     if options.again_after is not None:
-        repeat = f"; he adds --again-after {options.again_after} if he agrees to pay the list again"
+        repeat = f"; he adds --again-after {options.again_after} if he agrees to pay lines again"
     session.output.note(
         f"{progress}; before {time_text(approval.until_ms)}, the next officer runs `mbi tx "
         f"send-many` on his own copy of the list, with his own --from, and with: --approval "

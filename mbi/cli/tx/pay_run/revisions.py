@@ -43,7 +43,7 @@ def require_latest_list(session: Session, run: PayRun, options: Options) -> None
         text = (
             f"the run {run.name} began no later than {first} without an anchor, so its list is "
             f"unknown.\n{NEW_PAYDAY}\nTo continue the run, take its current list, "
-            + _revising(session, run, options)
+            + revising(session, run, options)
         )
     elif options.revision is not None:
         raise not_begun(run)
@@ -87,11 +87,12 @@ def _other_list_text(session: Session, run: PayRun, options: Options, latest: An
     return (
         f"{cause}.\n{first}\n{second}\n"
         "A correction starts from that file too, because an older one would bring back removed "
-        f"lines. Edit it, {_revising(session, run, options)}"
+        f"lines. Edit it, {revising(session, run, options)}"
     )
 
 
-def _revising(session: Session, run: PayRun, options: Options) -> str:
+def revising(session: Session, run: PayRun, options: Options) -> str:
+    """Return the advice for paying a corrected list as the next revision of a run."""
     give_up = give_up_command(session, run, options, f"{run.name}/OLD_ADDRESS", "give-up.json")
     return (
         "make sure that all earlier commands of the run have ended, and pay it with "
