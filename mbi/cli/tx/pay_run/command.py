@@ -97,7 +97,7 @@ def _parse_run_name(text: str) -> str:
     "--again-after",
     type=_parse_run_name,
     metavar="RUN",
-    help="Pay every line once more, although RUN has just paid the same list. It must be the "
+    help="Pay every line, although RUN has just paid some or all of them. It must be the "
     "latest such run, which the refusal names.",
 )
 @click.option(
@@ -137,7 +137,7 @@ def send_many(
     or holds a reference that would be dropped.
 
     A run pays each address at most once, so it is safe to repeat the command. Another --run or
-    another sender pays everybody again, but a list that another run has just paid needs
+    another sender pays everybody again, but lines that another run has just paid need
     --again-after. Before its first payment, a run anchors the hash of its list, and from then on
     refuses any other. A corrected list needs --revision, and must keep every address that the run
     has paid.
