@@ -11,13 +11,13 @@ from msgspec.structs import replace
 
 from consensus.guard import Guard
 from consensus.messages import CertificateMessage, GetCertificates, GetProposal, Proposal, Status
-from consensus.ports import NO_FLOOR, Effect, Timer, TimerFired, TimerKind, WorkChanged
+from consensus.ports import NO_FLOOR, Effect, Timer, TimerFired, TimerKind, Timing, WorkChanged
 from ledger.transaction import DecodedTransaction
 from ledger.validators import NULL_VALUE, Value, Vote, VoteKind
 from ledger.values import Digest, View
 from node.health.readiness import Readiness
 from p2p.messages import Message, Priority, Request, Response, TransactionBatch
-from tests.testbed.bed import network
+from tests.testbed.bed import Bed, network
 from tests.testbed.clients import PATIENCE_S, Clients, Probe
 from tests.testbed.delays.strategy import EXTRAS, VOTES, Strategy, option
 from tests.testbed.faulty import answer_emptily, delay, drip, withhold
@@ -38,6 +38,16 @@ DRIP_S: Final = 0.02
 """The time between two dripped transactions, which is just short enough to prolong a wait."""
 ROTATIONS_MAX: Final = 20
 """No payment is made after this many rotations, which bounds the cost of a run."""
+OUTAGE_S: Final = 30
+"""The length of an outage, in which the timeouts grow to their limit or close to it."""
+SLOW_LINK_S: Final = 3
+"""The one-way delay of all links in an outage that slow links cause."""
+ONLY_NULLIFY: Final[Strategy] = {
+    "nullifies": "at_once",
+    "send": "withhold",
+    "send.nullify": "send",
+}
+"""While an honest validator is down, this makes views fail as fast as possible."""
 
 
 class Workload(NamedTuple):
@@ -56,7 +66,11 @@ WORKLOADS: Final = {
 
 
 class Outcome(NamedTuple):
-    """The harm that a strategy has done."""
+    """The harm that a strategy has done.
+
+    The times are divided by the backoff factor that remains of an outage, because SECURITY.md
+    multiplies its bounds by that factor. A factor that the strategy has raised does not count.
+    """
 
     delay_s: float
     """The longest time from a payment's submission until its honest validator had executed it."""
@@ -220,6 +234,41 @@ def _kind(message: Message) -> str | None:
     return next((kind for kind, types in MESSAGE_TYPES.items() if isinstance(message, types)), None)
 
 
+def backoff(hosts: list[Host]) -> float:
+    """Return the highest factor by which these validators have lengthened their timeouts."""
+    return max(host.node.replica._engine.timeouts.view_ms for host in hosts) / Timing().view_ms
+
+
+def pass_outage(
+    kind: str, bed: Bed, clients: Clients, honest: list[Host], habits: Strategy
+) -> None:
+    """Stall the chain, and return once a payment of that time is final on all honest validators.
+
+    Args:
+        kind: An option of the choice ``outage``.
+        bed: The network.
+        clients: Signs the payment.
+        honest: The honest validators.
+        habits: The empty strategy that the faulty validators follow. It changes during the outage.
+    """
+    entry, *_, last = honest
+    probe = clients.probe(entry)
+    if kind == "restart":
+        habits |= ONLY_NULLIFY
+        last.crash()
+        bed.wait(OUTAGE_S)
+        last.boot()
+        habits.clear()
+    else:
+        usual_delay_s = bed.delay_s
+        bed.delay_s = lambda *_: SLOW_LINK_S
+        bed.wait(OUTAGE_S)
+        bed.delay_s = usual_delay_s
+        bed.wait(SLOW_LINK_S)  # The slow messages hold up those behind them.
+    bed.wait(PATIENCE_S, lambda: all(host.has_executed(probe.transaction.id) for host in honest))
+    assert probe.executed_s, "the network has not recovered from the outage"
+
+
 def play(strategy: Strategy, validators: int = 4) -> Outcome:
     """Run a network with as many faulty validators as it tolerates. A run repeats exactly."""
     seed = option(strategy, "seed")
@@ -233,22 +282,39 @@ def play(strategy: Strategy, validators: int = 4) -> Outcome:
         order = bed.in_leader_order()
         allies = order[:: option(strategy, "spacing")][: (validators - 1) // 3]
         honest = [host for host in order if host not in allies]
-        first, *_ = [FaultyValidator(host, allies, clients, strategy) for host in allies]
+        habits: Strategy = {}
+        first, *_ = [FaultyValidator(host, allies, clients, habits) for host in allies]
+        if outage := option(strategy, "outage"):
+            pass_outage(outage, bed, clients, honest, habits)
+        habits |= strategy
+        first_view = first.view
+        initial_backoff = remaining_backoff = backoff(honest)
+        first.timeout_s = 0.0
 
         def is_over() -> bool:
-            return first.view > ROTATIONS_MAX * validators
+            return first.view > first_view + ROTATIONS_MAX * validators
 
         probes: list[Probe] = []
+        backoffs: list[float] = []
         while len(probes) < workload.payments and not is_over():
             bed.wait(random.uniform(workload.gap_s_min, workload.gap_s_max), is_over)
             if option(strategy, "payments") == "in_its_view":
                 bed.wait(workload.gap_s_max, lambda: first.is_leader)
+            remaining_backoff = min(remaining_backoff, backoff(honest))
+            backoffs.append(remaining_backoff)
             probes.append(clients.probe(random.choice(honest)))
         bed.wait(PATIENCE_S, lambda: all(probe.executed_s for probe in probes))
         views = bed.ended_views(honest[0])
-        lost = [views[view] for view in views if order[(view - 1) % validators] in honest]
+        lost = [
+            is_nullified
+            for view, is_nullified in views.items()
+            if view >= first_view and order[(view - 1) % validators] in honest
+        ]
+        delays_s = [
+            probe.latency_s / factor for probe, factor in zip(probes, backoffs, strict=True)
+        ]
         return Outcome(
-            delay_s=min(PATIENCE_S, max(probe.latency_s for probe in probes)),
-            timeout_s=first.timeout_s,
+            delay_s=min(PATIENCE_S, max(delays_s)),
+            timeout_s=first.timeout_s / initial_backoff,
             lost_share=sum(lost) / max(1, len(lost)),
         )

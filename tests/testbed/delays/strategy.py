@@ -41,6 +41,7 @@ SETTINGS: Final[dict[str, tuple[Any, ...]]] = {
     "spacing": (1, 2, 3),  # The number of views from one faulty leader to the next.
     "workload": ("quiet", "sparse", "busy"),
     "payments": ("any_time", "in_its_view"),
+    "outage": (None, "restart", "slow_links"),  # What has lengthened the timeouts beforehand.
     "link_s": (0.002, 0.025, 0.06),
     "seed": tuple(range(8)),
 }
