@@ -46,7 +46,7 @@ def jittered(period_ms: int, seed: int, attempt: int) -> int:
     return period_ms - deviation_max_ms + offset_ms
 
 
-def _changes_state(header: Header) -> bool:
+def changes_state(header: Header) -> bool:
     """Return whether a block has transactions or changes the validator set."""
     return header.transaction_count > 0 or is_boundary(header)
 
@@ -74,7 +74,7 @@ class Activity:
         # Assuming the opposite could keep this node active while all other nodes are idle. If a
         # seal is in fact needed, the other validators produce it. If they have all restarted too,
         # the next beacon block serves as the seal block.
-        self._last_change_height = head.height if _changes_state(head) else Height(0)
+        self._last_change_height = head.height if changes_state(head) else Height(0)
         """The height of the last finalized block that is known to have changed the state."""
 
     @property
@@ -90,7 +90,7 @@ class Activity:
         """Record newly finalized blocks, given in order of height."""
         for header in headers:
             self._sealed_height = header.executed_height
-            if _changes_state(header):
+            if changes_state(header):
                 self._last_change_height = header.height
             # Every block restarts the delay. A node whose timer fired just before this block would
             # otherwise time out in a view in which the others are idle.

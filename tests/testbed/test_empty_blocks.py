@@ -1,6 +1,7 @@
 """Leaders that are asked propose empty blocks (EN4), but only at a limited rate."""
 
 from typing import Final
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
@@ -9,9 +10,13 @@ from consensus.messages import Certificate, GetProposal
 from consensus.ports import WorkChanged
 from ledger.instruments.governance import SetParameters
 from ledger.transaction import DecodedTransaction
+from ledger.validators import VoteKind
 from node.core.clock import now_ms
+from node.health.readiness import Readiness
 from tests.testbed.bed import Bed, network
-from tests.testbed.clients import Clients, key_of
+from tests.testbed.clients import PATIENCE_S, Clients, key_of
+from tests.testbed.delays.adversary import FaultyValidator, backoff, pass_outage
+from tests.testbed.delays.strategy import Strategy
 from tests.testbed.host import Host
 
 pytestmark = pytest.mark.slow
@@ -47,6 +52,33 @@ def test_a_faulty_validator_can_demand_about_three_empty_blocks_a_second() -> No
         bed.every(0.02, demand)
         assert 20 < views_in(10, bed, honest[0]) <= 33
         assert not any(bed.ended_views(honest[0]).values())
+
+
+def test_an_idle_chain_falls_silent_on_slow_links() -> None:
+    with patch.object(Readiness, "run"), network() as bed:
+        bed.delay_s = lambda *_: 1.5
+        host = bed.hosts[0]
+        Clients(bed).pay(host)
+        bed.wait(30)
+        assert views_in(30, bed, host) <= 1  # The beacon.
+
+
+def test_an_outage_does_not_lengthen_the_wait_for_a_payment_without_finality() -> None:
+    """The leader makes one validator vote NULLIFY, so that finality needs its own vote."""
+    with patch.object(Readiness, "run"), network() as bed:
+        clients = Clients(bed)
+        faulty, *honest = bed.in_leader_order()
+        habits: Strategy = {}
+        validator = FaultyValidator(faulty, [faulty], clients, habits)
+        pass_outage("slow_links", bed, clients, honest, habits)
+        habits |= {"send": "withhold", "send.proposal": "send"}
+        bed.wait(3)  # A pending seal would cause the next block anyway.
+        bed.wait(PATIENCE_S, lambda: validator.is_leader)
+        nullify = validator._stray_vote(VoteKind.NULLIFY, validator.view)  # noqa: SLF001
+        faulty.send(honest[0], [(0, nullify)])
+        bed.wait(0.1)
+        assert all(backoff([host]) > 4 for host in honest)
+        assert 1 < clients.pay(honest[0]) < 2.5
 
 
 def test_an_observer_cannot_demand_a_block() -> None:
