@@ -32,11 +32,6 @@ def failure_detail(transaction: Transaction, receipt: Receipt, message: str) -> 
     return f"{message}; {place}" if message else place
 
 
-def brief_detail(detail: str) -> str:
-    """Shorten a :func:`failure_detail` to its message if the transaction has one operation."""
-    return detail.partition("; operation 1 of 1 (")[0]
-
-
 def _describe_place(transaction: Transaction, receipt: Receipt) -> str:
     """Name the operation that failed and its accounts."""
     sender = transaction.sender

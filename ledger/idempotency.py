@@ -99,8 +99,8 @@ def used_key_error(
             "with it can take effect; the payment may have been refunded"
         )
     return IdempotencyConflict(
-        f"the idempotency key {key} was used for a different request; inspect transaction "
-        f"{original_id} before you use another key, because it may be the same payment"
+        f"the idempotency key {key} was used for a different request, by transaction "
+        f"{original_id}; inspect it before you use another key, because it may be the same payment"
     )
 
 

@@ -4,8 +4,8 @@ The transactions in blocks are read from one node's API, so each is seen once. T
 reach a block are read from the logs of all nodes.
 
 The work is done in *rounds*. A round first counts what is new, from the blocks' lists of ids, and
-reads the transactions themselves only if there are few. A benchmark therefore costs one small
-request for each block, whatever its rate.
+reads the transactions themselves only if there are few, or else only the failures if those are few.
+A benchmark therefore costs one small request for each block, whatever its rate.
 """
 
 import http.client
@@ -13,7 +13,7 @@ import os
 import threading
 import time
 from collections import Counter, deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing, suppress
 from datetime import UTC, datetime
 from http import HTTPStatus
@@ -22,6 +22,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from ledger.idempotency import IdempotencyDuplicate
+from ledger.values import time_text
 from mbi.localnet.activity_lines import (
     AccountNames,
     Counts,
@@ -30,8 +31,10 @@ from mbi.localnet.activity_lines import (
     event_line,
     transaction_line,
 )
+from mbi.localnet.builder import CLOCK_FILE
 from mbi.localnet.logs import LogFollower, TransactionEvent, transaction_events
 from mbi.localnet.network import LocalNetwork, NodeEntry
+from node.core.clock import read_moved_to_ms
 
 LINES_PER_S: Final = 20
 """Above this rate, nobody can read single transactions, so they are counted."""
@@ -52,8 +55,9 @@ EXPIRED_IDS_MAX: Final = 1_000
 
 
 class _Block(NamedTuple):
-    height: int
-    counts: Counts
+    ids: list[bytes]
+    codes: dict[int, str]
+    """The error codes of the transactions that had no effect, by their positions."""
 
 
 class _Api:
@@ -97,6 +101,10 @@ class Activity:
         self._api = _Api(network.nodes)
         self._height = height
         """The last block that has been read."""
+        self._first_block_ms: int | None = None
+        """The time of block 1, which tells this chain from the one after a reset."""
+        self._clock_path = network.directory / CLOCK_FILE
+        self._moved_to_ms = read_moved_to_ms(self._clock_path)
         self._logs = {
             node.name: LogFollower(node.log_path, from_start=False) for node in network.nodes
         }
@@ -122,44 +130,67 @@ class Activity:
     def _run_round(self) -> float:
         """Show what is new, and return the seconds until the next round."""
         events, counts = self._read_logs()
+        self._check_reset()
         blocks = self._read_blocks()
-        total = len(events) + counts.total() + sum(block.counts.total() for block in blocks)
-        may_show_lines = self._take_allowance(total)
-        if may_show_lines and blocks:
+        self._check_clock()
+        in_blocks = sum(len(block.ids) for block in blocks)
+        failures = sum(len(block.codes) for block in blocks)
+        not_in_blocks = len(events) + counts.total()
+        allowance = self._take_allowance(not_in_blocks + in_blocks)
+        may_show_all = not_in_blocks + in_blocks <= allowance
+        may_show_failures = not_in_blocks + failures <= allowance
+        if may_show_all and blocks:
             time.sleep(KEY_FILE_WAIT_S)
         lines = []
         for event in events:
-            if may_show_lines:
+            if may_show_failures:
                 lines.append(event_line(event, self._names))
             else:
                 counts[event.status, event.code] += 1
         for block in blocks:
-            block_lines = self._block_lines(block.height) if may_show_lines else []
-            lines += block_lines
-            if not block_lines:
-                counts += block.counts
+            if may_show_all:
+                wanted: Iterable[int] = range(len(block.ids))
+            else:
+                wanted = block.codes if may_show_failures else ()
+            lines += self._describe_block(block, wanted, counts)
+        if counts:
+            self._show(counts_line(counts, self._height))
         now = datetime.now(UTC)
         for line in sorted(lines, key=lambda line: line.time):
             # A block's time is not that of the terminal once the network's clock has been moved.
             self._show(line._replace(time=now))
-        if counts:
-            self._show(counts_line(counts, self._height))
-        return LINES_INTERVAL_S if may_show_lines else COUNTS_INTERVAL_S
+        return LINES_INTERVAL_S if may_show_all else COUNTS_INTERVAL_S
 
-    def _take_allowance(self, lines: int) -> bool:
-        """Return whether that many lines are within the rate. This is a token bucket."""
+    def _take_allowance(self, lines: int) -> float:
+        """Return how many lines are within the rate, and use up ``lines``, as in a token bucket."""
         now_s = time.monotonic()
         earned = LINES_PER_S * (now_s - self._last_round_s)
         self._last_round_s = now_s
         # A round that a paused node has delayed may use all that it has earned meanwhile.
         available = min(self._allowance + earned, max(LINES_PER_S, earned))
         self._allowance = max(0, available - lines)
-        return lines <= available
+        return available
+
+    def _check_clock(self) -> None:
+        moved_to_ms = read_moved_to_ms(self._clock_path)
+        if moved_to_ms > self._moved_to_ms:
+            text = f"the time is now {time_text(moved_to_ms)}"
+            self._show(Line(datetime.now(UTC), "clock", "moved", text))
+        self._moved_to_ms = moved_to_ms
 
     # --- Blocks -----------------------------------------------------------------------------------
 
+    def _check_reset(self) -> None:
+        """Read the chain from its start if `mbi localnet reset` has replaced it."""
+        if document := self._api.get("/v1/blocks/1/ids", as_msgpack=True):
+            _height, time_ms, _ids, _failures = document
+            if self._first_block_ms not in (None, time_ms):
+                self._height = 0
+                self._show(Line(datetime.now(UTC), "chain", "reset", "it began again at block 1"))
+            self._first_block_ms = time_ms
+
     def _read_blocks(self) -> list[_Block]:
-        """Count the transactions of the new blocks, and return the blocks that have any."""
+        """Return the new blocks that have any transactions."""
         blocks = []
         for _ in range(BLOCKS_PER_ROUND_MAX):
             document = self._api.get(f"/v1/blocks/{self._height + 1}/ids", as_msgpack=True)
@@ -167,30 +198,26 @@ class Activity:
                 break
             self._height, _time_ms, ids, failures = document
             self._last_block_s = time.monotonic()
-            counts: Counts = Counter(
-                ("duplicate" if code == IdempotencyDuplicate.code else "failed", code)
-                for _index, code in failures
-            )
-            if len(ids) > len(failures):
-                counts["finalized", ""] = len(ids) - len(failures)
             if ids:
-                blocks.append(_Block(self._height, counts))
+                blocks.append(_Block(ids, codes=dict(failures)))
         if time.monotonic() - self._last_block_s > STALL_S:
             self._last_block_s = time.monotonic()
             self._api.use_next_node()
         return blocks
 
-    def _block_lines(self, height: int) -> list[Line]:
-        """Describe each transaction of a block. The list is empty if they cannot be read."""
-        path = f"/v1/blocks/{height}/transactions?order=asc"
-        lines: list[Line] = []
-        cursor = ""
-        while page := self._api.get(path + cursor):
-            lines += [transaction_line(item, self._names) for item in page["items"]]
-            if page["next_cursor"] is None:
-                return lines
-            cursor = f"&cursor={page['next_cursor']}"
-        return []
+    def _describe_block(self, block: _Block, wanted: Iterable[int], counts: Counts) -> list[Line]:
+        """Describe the transactions at the wanted positions, and add the others to ``counts``."""
+        lines = {}
+        for index in wanted:
+            document = self._api.get(f"/v1/transactions/{block.ids[index].hex()}")
+            if document and document["height"] is not None:  # Another node may lack it as yet.
+                lines[index] = transaction_line(document, self._names)
+        for index, code in block.codes.items():
+            if index not in lines:
+                counts["duplicate" if code == IdempotencyDuplicate.code else "failed", code] += 1
+        if successes := len(block.ids) - len(block.codes.keys() | lines.keys()):
+            counts["finalized", ""] += successes
+        return list(lines.values())
 
     # --- Logs -------------------------------------------------------------------------------------
 
@@ -222,16 +249,17 @@ class Activity:
     def _read_log_lines(self) -> list[str]:
         """Return the new lines of all logs, including those of the nodes that were added."""
         lines = []
-        for name, log in list(self._logs.items()):
-            is_current = log.is_current()  # Checked first, so that no last line is missed.
+        # This is checked first, so that no last line is missed.
+        current = {name for name, log in self._logs.items() if log.is_current()}
+        for log in self._logs.values():
             lines += log.read()
-            if not is_current:
-                self._logs.pop(name).close()
-                if not self._logs:  # `mbi localnet reset` deletes all logs with the chain.
-                    self._height = 0
         homes = self._network.directory / "nodes"
         with suppress(OSError):
-            for name in set(os.listdir(homes)).difference(self._logs):
-                with suppress(OSError):  # The node has not started yet.
-                    self._logs[name] = LogFollower(homes / name / "node.log", from_start=True)
+            for name in set(os.listdir(homes)) - current:
+                # A node has no log until it starts, and goes on writing to one that was renamed.
+                with suppress(OSError):
+                    new_log = LogFollower(homes / name / "node.log", from_start=True)
+                    if name in self._logs:
+                        self._logs[name].close()
+                    self._logs[name] = new_log
         return lines

@@ -4,6 +4,7 @@ import os
 import re
 from collections.abc import Iterable, Iterator
 from datetime import datetime
+from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
@@ -72,6 +73,16 @@ def merge_logs(lines_by_node: dict[str, list[str]]) -> Iterator[str]:
     return (line for _, line in timed_lines)
 
 
+def last_errors(node: NodeEntry) -> list[str]:
+    """Return the plain text with which a node that has ended by itself closes its log.
+
+    The log of a node that was stopped or killed ends with an ordinary entry instead.
+    """
+    newest_first = reversed(log_tail(node.log_path))
+    errors = list(takewhile(lambda line: not _TIMESTAMP.match(line), newest_first))
+    return [line for line in reversed(errors) if line.strip(" ^~")]  # Omit a traceback's markers.
+
+
 class TransactionEvent(Struct, frozen=True):
     """An entry that ``node.core.transaction_log`` has written. That module explains the fields."""
 
@@ -81,6 +92,8 @@ class TransactionEvent(Struct, frozen=True):
     code: str
     id: str | None = None
     detail: str = ""
+    sender: str | None = None
+    route: str | None = None
     request_id: str | None = None
     height: int | None = None
     are_omitted_in_block: bool = msgspec.field(default=False, name="is_in_block")

@@ -122,6 +122,7 @@ class Executor:
                 receipt.transaction_id,
                 receipt.code,
                 partial(failure_detail, transaction, receipt, message),
+                sender=transaction.sender,
                 height=height,
             )
             yield

@@ -16,16 +16,20 @@ and the interpreter itself.
 
 import fcntl
 import mmap
+import sys
 import time
 from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Final, Literal, get_args
 
-from ledger.values import TimeMs
+from ledger.instruments.anchors import AnchorRecord
+from ledger.values import ZERO_DIGEST, TimeMs
 
 CLOCK_FILE_BYTES: Final = 16
 """A clock file holds two 64-bit integers in the machine's byte order: the offset in milliseconds,
 and the time to which the clock was last moved. A new file consists of zeros."""
+FILLER_OPERATIONS: Final = (AnchorRecord(source=None, reference="clock", document=ZERO_DIGEST),)
+"""The contents of the transactions that only cause an empty block after the clock has moved."""
 
 
 class _ClockFile:
@@ -90,6 +94,14 @@ def advance_to(time_ms: int) -> None:
     """Move a movable clock forward to a time. A time in the past changes nothing."""
     assert _clock_file is not None
     _clock_file.advance_to(time_ms)
+
+
+def read_moved_to_ms(path: Path) -> int:
+    """Return the time to which the clock in a file was last moved, or 0 if it never was."""
+    try:
+        return int.from_bytes(path.read_bytes()[8:], sys.byteorder)
+    except FileNotFoundError:
+        return 0
 
 
 def without_clock_moves(durations_s: list[float], end_ms: TimeMs) -> list[float]:

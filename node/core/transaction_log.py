@@ -5,7 +5,7 @@ The events are ``transaction_failed``, ``transaction_rejected``, ``transaction_d
 as ``transactions_omitted``. ``mbi dev`` and the pytest plugin read these events.
 
 A node of a development network logs them at the level INFO. Any other node logs them at DEBUG, and
-leaves out the detail, which can quote a client's input.
+leaves out the sender and the detail, which can quote a client's input.
 """
 
 import asyncio
@@ -14,7 +14,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Final, Literal
 
-from ledger.values import Digest
+from ledger.values import Address, Digest, format_address
 
 LINES_PER_WINDOW: Final = 20
 """Limit on the transactions of each status, so that a flood of rejections hides no failure. The
@@ -51,6 +51,8 @@ class TransactionLog:
         code: str,
         describe: Callable[[], str],
         *,
+        sender: Address | None = None,
+        route: str | None = None,
         request_id: str | None = None,
         height: int | None = None,
     ) -> None:
@@ -61,7 +63,9 @@ class TransactionLog:
             transaction_id: Its id, or None if it was rejected before it was decoded.
             code: The error code.
             describe: Returns the detail. It is called only if the detail is logged.
-            request_id: The id of the submission, if its response gave this status.
+            sender: The account that it names as its sender, if it was decoded.
+            route: The path of the request, if the node refused that request as a whole.
+            request_id: The id of the request, if its response gave this status.
             height: The height of its block, if it is in one.
         """
         if not log.isEnabledFor(self._level):
@@ -77,10 +81,12 @@ class TransactionLog:
         fields = {
             "id": transaction_id.hex() if transaction_id else None,
             "code": code,
+            "route": route,
             "request_id": request_id,
             "height": height,
         }
         if self.is_development:
+            fields["sender"] = format_address(sender) if sender else None
             fields["detail"] = describe()[:DETAIL_CHARACTERS_MAX]
         log.log(self._level, "transaction_%s", status, extra=fields)
 

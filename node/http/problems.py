@@ -71,6 +71,10 @@ class ProblemDocument(Struct, omit_defaults=True):
     """If a readiness probe has failed, the results of all its checks."""
 
 
+PROBLEM_DOCUMENT: Final = web.ResponseKey[ProblemDocument]("problem_document")
+"""The values in the body of an error response."""
+
+
 class Problem(Exception):
     """An exception that ends a request with a problem document."""
 
@@ -107,7 +111,7 @@ class Problem(Exception):
             request_id=new_request_id(),
             **self.extra,
         )
-        return web.Response(
+        response = web.Response(
             body=msgspec.json.encode(document),
             status=kind.status,
             content_type="application/problem+json",
@@ -118,6 +122,8 @@ class Problem(Exception):
                 "X-Request-Id": document.request_id,
             },
         )
+        response[PROBLEM_DOCUMENT] = document
+        return response
 
 
 def new_request_id() -> str:

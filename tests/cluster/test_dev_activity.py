@@ -99,34 +99,47 @@ def dev(shared: Dev, user: None, monkeypatch: pytest.MonkeyPatch) -> Dev:
 
 
 def test_payments_and_failures_get_one_line_each(dev: Dev) -> None:
-    paid = dev.submit(dev.payment(1250, memo="private", idempotency_key="once").wire)
+    paid = dev.submit(dev.payment(1250, memo="rent", idempotency_key="once").wire)
     assert dev.line(paid["id"]).split(maxsplit=3) == [
         *("block", str(paid["height"]), "finalized"),
-        f"alice paid 12.50 issuer/MYR to bob  {paid['id']}",
+        f'alice paid 12.50 issuer/MYR to bob  {paid["id"]}  key "once"  memo "rent"',
     ]
     mbi("account new mary")
-    assert "faucet: register_account; faucet paid 100.00 issuer/MYR to " in dev.line("faucet")
+    assert "; faucet paid 100.00 issuer/MYR to " in dev.line("faucet: register_account ")
     error = mbi_json("tx send --from mary --to bob --asset issuer/MYR --amount 500", 1)["error"]
     reason = "the account needs 500.00 issuer/MYR, but holds 100.00 issuer/MYR"
     assert reason in error["detail"]
     assert f"failed     mary: insufficient_balance: {reason}  " in dev.line(error["transaction_id"])
-    repeat = dev.submit(dev.payment(1250, memo="private", idempotency_key="once").wire)
-    assert dev.line(repeat["id"]).startswith("obs-1     duplicate  idempotency_duplicate: ")
+    repeat = dev.submit(dev.payment(1250, memo="rent", idempotency_key="once").wire)
+    duplicate = dev.line("obs-1     duplicate  in the name of alice: idempotency_duplicate: ")
+    assert re.findall("[0-9a-f]{64}", duplicate) == [repeat["original_id"]]
+    assert "do not sign" not in duplicate
     printed = dev.errors.read_text()
-    assert "private" not in printed
     assert "sample" not in printed
     assert error["transaction_id"] in mbi(f"localnet logs --dir {os.environ['MBI_KEYS']}/..").out
 
 
 def test_rejections_are_shown_whichever_node_made_them(dev: Dev) -> None:
-    payment = dev.payment(1)
+    payment = dev.payment(1, memo="not public")
     forged = dev.submit(payment.wire[:-64] + bytes(64))
     assert dev.line(payment.id) == (
-        f"obs-1     rejected   invalid_signature: {forged['detail']}  "
+        "obs-1     rejected   in the name of alice: invalid_signature: a signature is not valid  "
         f"request_id {forged['request_id']}  {payment.id}"
     )
-    undecoded = dev.post("/v1/transactions", {"tx": "0x00"}, node=0)
-    assert dev.line(undecoded["request_id"]).startswith("gov-1     rejected   invalid_body: ")
+    for path in ("/v1/transactions", "/v1/transactions/prepare", "/dev/faucet"):
+        request_id = dev.post(path, {"amount": "1.50"}, node=0)["request_id"]
+        assert dev.line(request_id).startswith(f"gov-1     rejected   {path}: invalid_body: ")
+
+
+def test_a_cause_keeps_the_input_that_it_quotes(dev: Dev) -> None:
+    refusal = dev.post("/dev/faucet", {"amount": "1", "address": "bob; eve"})
+    assert "'bob; eve'  request_id" in dev.line(refusal["request_id"])
+
+
+def test_a_memo_is_quoted_and_shortened_and_gets_no_names(dev: Dev) -> None:
+    bob = dev.document["accounts"][1]["address"]
+    paid = dev.submit(dev.payment(1, memo=f'"a"  {bob}').wire)
+    assert dev.line(paid["id"]).endswith(rf'  memo "\"a\" \u0020{bob[:15]}...{bob[-20:]}"')
 
 
 def test_a_file_name_stays_text(dev: Dev) -> None:
@@ -147,7 +160,9 @@ def test_the_guides_body_registers_an_account(dev: Dev) -> None:
     key = SigningKey(bytes.fromhex(issuer["private_key"]))
     signature = key.sign(bytes.fromhex(prepared["message"]))
     outcome = dev.submit(bytes.fromhex(prepared["prefix"]) + signature)
-    assert "finalized  issuer: register_account  " in dev.line(outcome["id"])
+    assert f"  issuer: register_account {outcome['events'][0]['account']}  " in dev.line(
+        outcome["id"]
+    )
 
 
 def test_an_expiry_is_shown_once_although_every_node_logs_it(dev: Dev) -> None:
@@ -161,11 +176,17 @@ def test_an_expiry_is_shown_once_although_every_node_logs_it(dev: Dev) -> None:
             file.write((60_000).to_bytes(8, sys.byteorder))
     finally:
         os.kill(validator, signal.SIGCONT)
-    assert "  expired    expired: the transaction was valid until" in dev.line(transaction.id)
+    assert "  expired    in the name of alice: expired: the transaction" in dev.line(transaction.id)
+
+
+def test_a_failure_keeps_its_line_among_many_successes(dev: Dev) -> None:
+    payments = [dev.payment(amount) for amount in [*24 * [1], 10**12]]
+    dev.post("/v1/transactions/batch?wait=finalized", [item.wire.hex() for item in payments])
+    assert "failed     alice: insufficient_balance: " in dev.line(payments[-1].id)
 
 
 def test_a_flood_is_counted_exactly(dev: Dev) -> None:
-    """This comes last, because single lines return only a second after a flood."""
+    """This comes late, because single lines return only a second after a flood."""
     start = len(dev.errors.read_text())
     wires = [dev.payment(amount).wire.hex() for amount in 200 * [1] + 100 * [10**12]]
     dev.post("/v1/transactions/batch?wait=finalized", [*wires, *50 * ["00"]], node=0)
@@ -179,6 +200,45 @@ def test_a_flood_is_counted_exactly(dev: Dev) -> None:
 
     wait_until("all are counted", lambda: totals() == [200, 100, 50])
     assert " failed (insufficient_balance)" in dev.errors.read_text()[start:]
+
+
+def test_a_move_of_the_clock_is_one_line_and_its_fillers_are_in_no_log(dev: Dev) -> None:
+    """This comes last, because the wallets sign by the system's clock."""
+    mbi("localnet advance 2040-01-01T00:00Z")
+    assert dev.line("  moved  ").startswith("clock     moved      the time is now 2040-01-01T00:00")
+    logs = mbi(f"localnet logs --dir {os.environ['MBI_KEYS']}/..").out
+    assert not re.search(r"transaction_expired.*a block dated 2040", logs)
+
+
+@pytest.mark.usefixtures("user")
+def test_nodes_that_stop_or_return_and_a_reset_get_their_lines(tmp_path: Path) -> None:
+    with running(tmp_path, "--validators 1 --observers 0 --empty") as dev:
+        directory = Path(dev.document["key_directory"]).parent
+        home = directory / "nodes/gov-1"
+
+        def count(text: str) -> int:
+            return dev.errors.read_text().count(text)
+
+        first = dev.submit(dev.payment(1).wire)
+        dev.line(first["id"])
+        (home / "node.log").rename(home / "old.log")
+        dev.line(dev.post("/v1/transactions", {})["request_id"])
+
+        os.kill(dev.document["nodes"][0]["pid"], signal.SIGKILL)
+        assert dev.line("chain     paused").endswith("no node is running")
+        mbi(f"localnet reset --yes --dir {directory}")
+        mbi(f"localnet start --dir {directory}")
+        dev.line("gov-1     started")
+        dev.line("chain     resumed")
+        dev.line(dev.submit(dev.payment(2).wire)["id"])
+        dev.line("chain     reset")
+
+        os.kill(int((home / "node.pid").read_text()), signal.SIGKILL)
+        wait_until("the second crash has its line", lambda: count("gov-1     stopped") == 2)
+        (home / "data").rename(home / "moved")
+        mbi(f"localnet start --dir {directory}", 1)
+        assert "store_missing: " in dev.line("gov-1     error")
+        assert count(first["id"]) == 1
 
 
 @pytest.mark.parametrize("options", ["", "--quiet"])
@@ -247,4 +307,4 @@ def test_the_report_of_a_failed_test_says_why_a_payment_failed() -> None:
     command = [sys.executable, "-m", "pytest", "-p", "mbi.pytest_plugin"]
     run = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
     section = run.stdout.partition("devnet: the last transactions")[2]
-    assert "failed     insufficient_balance: the account needs 2,000,000.00" in section, run.stdout
+    assert "alice: insufficient_balance: the account needs 2,000,000.00" in section, run.stdout

@@ -115,7 +115,7 @@ def test_killed_node_is_reported_and_the_others_continue(dev: Dev) -> None:
     """The killed node can be restarted manually, and ``mbi dev`` still stops it at exit."""
     victim = dev.document["nodes"][1]
     os.kill(victim["pid"], signal.SIGKILL)
-    expected = "node com-1 exited with signal SIGKILL"
+    expected = "com-1     stopped    exited with signal SIGKILL"
     wait_until("the node's exit is reported", lambda: expected in ERRORS.read_text())
     mbi(f"{PAY} bob")
     assert not mbi_json("settlement list")["items"], "--empty omits the sample economy"

@@ -8,9 +8,8 @@ from typing import Final
 from aiohttp import web
 from msgspec import Struct
 
-from ledger.instruments.anchors import AnchorRecord
 from ledger.transaction import sign_transaction
-from ledger.values import ZERO_DIGEST, Height, TimeMs, time_text
+from ledger.values import Height, TimeMs, time_text
 from node.core import clock
 from node.http.periods import YEAR_2000_MS
 from node.http.problems import InvalidBody, NotFound, NotReady
@@ -112,7 +111,7 @@ async def _wait_for_empty_block(node: Node, request: web.Request) -> None:
             sender=node.genesis.faucet,
             nonce=secrets.randbits(64),
             until_ms=head.header.time_ms,
-            operations=[AnchorRecord(source=None, reference="clock", document=ZERO_DIGEST)],
+            operations=clock.FILLER_OPERATIONS,
             memo="",
             keys=[faucet_key],
         )

@@ -330,6 +330,7 @@ async def test_a_limit_that_is_reached_during_verification_causes_a_temporary_re
         code=rejection.code,
         detail=rejection.detail,
         retry_after_s=RETRY_AFTER_S,
+        sender=payment.transaction.sender,
     )
     assert len(pipeline.core.mempool) == 1
 

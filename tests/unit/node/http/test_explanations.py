@@ -7,6 +7,7 @@ from base64 import b64encode
 from collections.abc import Iterator
 from hashlib import sha256
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -17,7 +18,7 @@ from mbi.sdk.keys import Key
 from node.core import failure_messages
 from node.core.failure_messages import FailureMessages
 from node.core.transaction_log import LINES_PER_WINDOW, TransactionLog
-from node.http.problems import problem_kinds
+from node.http.problems import InternalError, Problem, Pruned, problem_kinds
 from tests.support.wallet import operation
 from tests.unit.node.http.conftest import Served, serving_node
 from tests.unit.waiting import wait_until
@@ -137,6 +138,15 @@ def test_rejections_and_duplicates_are_logged_with_their_request_ids(
     assert logged[0]["detail"] == responses[0].document["detail"]
 
 
+@pytest.mark.parametrize("error", [Pruned("too old"), InternalError("a bug")])
+def test_an_error_that_may_follow_an_execution_is_no_rejection(
+    served: Served, log: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, error: Problem
+) -> None:
+    monkeypatch.setattr(served.node.admission, "submit", Mock(side_effect=error))
+    assert served.post("/v1/transactions", {"tx": "00"}).document["code"] == error.code
+    assert not events(log, "transaction_rejected")
+
+
 def test_other_networks_log_only_at_debug_and_without_the_detail(
     served: Served, log: pytest.LogCaptureFixture
 ) -> None:
@@ -146,7 +156,7 @@ def test_other_networks_log_only_at_debug_and_without_the_detail(
         served.submit(overdraft(served))
         served.post("/v1/transactions", {"tx": "00"})
         logged = events(log, "transaction_failed") + events(log, "transaction_rejected")
-        assert ["detail" in event for event in logged] == 2 * count * [False]
+        assert [{"detail", "sender"} & set(event) for event in logged] == 2 * count * [set()]
 
 
 def test_a_flood_is_counted_and_hides_no_other_status(
