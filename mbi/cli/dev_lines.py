@@ -31,9 +31,12 @@ def _show(output: Output, line: Line) -> None:
 
 
 def new_activity(output: Output, network: LocalNetwork, timeout_s: float) -> Activity:
-    """Prepare to print the transactions that follow those of the sample economy."""
-    with Client(network.nodes[0].http, timeout=timeout_s) as client:
-        return Activity(network, client.get("/v1/status")["height"], partial(_show, output))
+    """Prepare to print the transactions that follow those which the network has now."""
+    heights = []
+    for node in network.nodes:  # After a restart, even a ready node may be some blocks behind.
+        with Client(node.http, timeout=timeout_s) as client:
+            heights.append(client.get("/v1/status")["height"])
+    return Activity(network, max(heights), partial(_show, output))
 
 
 @contextmanager

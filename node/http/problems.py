@@ -57,7 +57,7 @@ class ProblemDocument(Struct, omit_defaults=True):
     """An explanation of this particular error."""
     request_id: str
     """A random id. The node's log has it for an internal error, and on a development network also
-    for a rejected submission."""
+    for a rejected submission, and for a refused call of `prepare` or the faucet."""
     original_id: str | None = None
     """With `idempotency_conflict`, the id of the transaction that has used the idempotency key."""
     first_height: Height | None = None
