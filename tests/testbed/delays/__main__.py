@@ -1,7 +1,8 @@
 """Search for the strategy with which faulty validators delay a payment the longest.
 
 Each new worst strategy is printed to stderr. At the end, stdout gets the worst one without its
-needless choices, as JSON for --replay. The exit code is 1 if a delay exceeds the limit.
+needless choices, as JSON for --replay. The exit code is 1 if a delay exceeds the limit. In a
+run that begins after an outage, times are divided by the backoff factor that remains of it.
 """
 
 import argparse
