@@ -39,6 +39,9 @@ _NOT_RUNNING: Final = (
     "this network is not running; use it inside `with Devnet() as devnet:`, or use pytest's "
     "fixture `devnet`"
 )
+_NO_PAUSE: Final = "\n[consensus]\nmin_block_interval_ms = 0\n"
+"""Settings for a single validator. A test sends one transaction after another, so each would wait
+for the interval between two blocks, whose purpose is to spare the work of several validators."""
 
 
 class Devnet:
@@ -87,6 +90,9 @@ class Devnet:
             nodes = cleanup.enter_context(nodes_on_free_ports(plan))
             directory = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="mbi-devnet-"))
             self._network = build_network(Path(directory), nodes, seed=None)  # Random keys.
+            if len(nodes) == 1:
+                with (self.network.nodes[0].home_path / "config.toml").open("a") as settings:
+                    settings.write(_NO_PAUSE)
             children = cleanup.enter_context(
                 run_nodes(self.network.nodes, TEST_READY_TIMEOUT_S, on_progress=lambda _: None)
             )

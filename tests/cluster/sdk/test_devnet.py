@@ -1,4 +1,4 @@
-"""A ``Devnet`` shows the log of a crashed node, which it is about to delete."""
+"""The settings of a ``Devnet``, and the log of a crashed node, which it is about to delete."""
 
 import signal
 from contextlib import suppress
@@ -7,15 +7,23 @@ from functools import partial
 import pytest
 
 from mbi.errors import UsageError
+from mbi.localnet.network import NodeEntry
 from mbi.localnet.processes import log_tail, send_signal, start_node, stop_nodes
 from mbi.testing import Devnet
+from node.home.config import load_config
 
 pytestmark = pytest.mark.cluster
+
+
+def block_interval_ms(node: NodeEntry) -> int:
+    """Return the setting with which a node starts, whoever starts it."""
+    return load_config(node.home_path, {}).consensus.min_block_interval_ms
 
 
 def test_crash_just_before_an_error_is_shown(capsys: pytest.CaptureFixture[str]) -> None:
     with suppress(KeyboardInterrupt), Devnet() as devnet:
         (node,) = devnet.network.nodes
+        assert block_interval_ms(node) == 0
         last_line = log_tail(node.log_path)[-1]
         send_signal(node, signal.SIGKILL)
         raise KeyboardInterrupt
@@ -30,6 +38,7 @@ def test_crash_just_before_an_error_is_shown(capsys: pytest.CaptureFixture[str])
 def test_only_the_crashed_node_is_shown(capsys: pytest.CaptureFixture[str]) -> None:
     with Devnet(validators=3) as devnet:
         _running, stopped, restarted = devnet.network.nodes
+        assert block_interval_ms(stopped) == 50
         stop_nodes([stopped, restarted])
         with start_node(restarted, exit_with_parent=True) as process:
             process.kill()
