@@ -172,6 +172,8 @@ def _open_network(
     require_startable(network.nodes)
     if not is_new:
         output.note(f"resuming the network in {directory}")
+        if path_exists(directory / UNFINISHED):
+            output.note("completing its first start; --empty skips the rest of the sample economy")
     return network
 
 
@@ -189,11 +191,14 @@ def _finish_first_start(
 
 
 def _with_current_balances(network: LocalNetwork, timeout_s: float) -> LocalNetwork:
-    """Replace the balances of the genesis, which ``network.json`` lists, by those of the ledger."""
+    """Wait until the first node has every block, and replace the initial balances by its own."""
+    # A node that was stopped before the others is ready while it is still a few blocks behind.
+    height = max(status["height"] or 0 for status in processes.node_statuses(network.nodes))
     accounts = []
     with Client(network.nodes[0].http, timeout=timeout_s) as client:
         for account in network.accounts:
-            page = client.get(f"/v1/accounts/{account.address}/balances", asset=account.asset)
+            path = f"/v1/accounts/{account.address}/balances"
+            page = client.get(path, asset=account.asset, min_height=height)
             accounts.append(replace(account, balance=page["items"][0]["amount"]))
     return replace(network, accounts=tuple(accounts))
 

@@ -6,13 +6,17 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
+from msgspec.structs import replace
 
+from mbi.cli.dev import _with_current_balances
 from mbi.errors import UsageError
+from mbi.localnet import processes
 from mbi.localnet.builder import add_node, build_network
 from mbi.localnet.dev_directory import UNFINISHED, create_network, reserve_network
 from mbi.localnet.members import plan_named_nodes
 from mbi.localnet.network import load_network, plan_nodes, require_homes
 from tests.unit.mbi.commands import mbi_error
+from tests.unit.mbi.fake_node import FakeNode, serving
 
 pytestmark = pytest.mark.usefixtures("user")
 NET = Path("net")
@@ -109,3 +113,21 @@ def test_interrupted_move_is_completed_and_overwrites_nothing() -> None:
     create_network(NET, plan_nodes(1, 0), seed=None)
     assert load_network(NET).chain_id == chain_id
     assert os.listdir(NET / UNFINISHED) == []
+
+
+def test_balances_wait_for_the_highest_block_of_any_node(pilot: Path) -> None:
+    class LaggingNode(FakeNode):
+        def respond(self, target: str, body: bytes) -> bytes:
+            amount = "5" if "min_height=9" in target else "stale"
+            self.documents[target.partition("?")[0]] = {"items": [{"amount": amount}]}
+            return super().respond(target, body)
+
+    network = load_network(pilot)
+    statuses = [{"height": 2}, {"height": 9}, {"height": None}]
+    with (
+        serving(LaggingNode()) as node,
+        patch.object(processes, "node_statuses", return_value=statuses),
+    ):
+        network = replace(network, nodes=(replace(network.nodes[0], http=node.url),))
+        accounts = _with_current_balances(network, timeout_s=30).accounts
+    assert {account.balance for account in accounts} == {"5"}
