@@ -90,7 +90,7 @@ def _require_signers(keys: SenderKeys, signers: Sequence[PublicKey], options: Op
             "present keys"
         )
     keys.require_threshold(signers, advice)
-    # Without --sender, the first officer's own account would pay the list.
+    # A wrong --sender, such as the first officer's own account, would pay the list.
     if strangers and options.out is not None:
         raise OperationFailed(
             f"nothing was signed, because {strangers} is not a key of the sender "
