@@ -9,7 +9,7 @@ import re
 from collections.abc import Mapping
 from ipaddress import IPv6Network, ip_network
 from pathlib import Path
-from typing import Annotated, Final, Literal
+from typing import Annotated, Final
 
 import msgspec
 from msgspec import Meta, Struct, field
@@ -190,8 +190,18 @@ class StorageConfig(Section, frozen=True):
 class LogConfig(Section, frozen=True):
     """The level and format of the log."""
 
-    level: Literal["debug", "info", "warning", "error"] = "info"
-    format: Literal["json", "console"] = "json"
+    level: str = "info"
+    format: str = "json"
+
+    def __post_init__(self) -> None:
+        """Reject an unknown choice. The error of a ``Literal`` would not list the valid ones."""
+        _validate_choice("level", self.level, ("debug", "info", "warning", "error"))
+        _validate_choice("format", self.format, ("json", "console"))
+
+
+def _validate_choice(key: str, text: str, choices: tuple[str, ...]) -> None:
+    if text not in choices:
+        raise ValueError(f"{key}: {quote_input(text)} is not one of {', '.join(choices)}")
 
 
 class KeysConfig(Section, frozen=True):
