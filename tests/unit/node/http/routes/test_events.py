@@ -3,7 +3,8 @@
 import asyncio
 import http.client
 import json
-from collections.abc import Iterator
+import re
+from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from typing import Any
@@ -21,6 +22,7 @@ from node.http.event_ids import END_INDEX, Position
 from node.http.routes import events
 from node.http.routing import NODE
 from node.http.transaction_models import final_transactions
+from node.node import Node
 from tests.support.chain import Chain
 from tests.support.genesis import address, make_network
 from tests.support.node import make_observer
@@ -275,15 +277,20 @@ def test_invalid_topics_or_cursor_are_rejected(served: Served, query: str, code:
 
 
 @pytest.mark.parametrize("topics", [frozenset({"blocks"}), frozenset({"events"})])
-async def test_stream_yields_to_the_event_loop_after_each_block(topics: frozenset[str]) -> None:
+async def test_stream_yields_to_the_event_loop_after_each_step(
+    topics: frozenset[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Otherwise, scanning a long chain with no matching events would block consensus."""
+    monkeypatch.setattr(events, "SLICE_BYTES", 1)
+    monkeypatch.setattr(events, "SKIPPED_BLOCKS_MAX", 2)
     chain = Chain()
     chain.blocks(9)
     node = make_observer(chain)
     request = make_mocked_request("GET", "/v1/events")
     request.app[NODE] = node
     feed = request.app[events.FEED] = events.Feed(node)
-    with patch.object(feed, "read", wraps=feed.read) as read:
+    method = "read" if "events" in topics else "read_matches"
+    with patch.object(feed, method, wraps=getattr(feed, method)) as read:
         reading = asyncio.ensure_future(
             events.events(node, request, topics, after_height=Height(0))
         )
@@ -293,44 +300,62 @@ async def test_stream_yields_to_the_event_loop_after_each_block(topics: frozense
     assert read.call_count == 2
 
 
+async def replay(node: Node, after: Position, topics: Iterable[str]) -> tuple[bytes, int]:
+    """Return the messages up to the latest block, and the number of encoded transactions."""
+    received = b""
+    messages = events._stream_messages(node, events.Feed(node), after, frozenset(topics))  # noqa: SLF001
+    encode = events._transaction_items  # noqa: SLF001
+    with (
+        patch.object(events, "_transaction_items", wraps=encode) as encoded,
+        patch.object(events, "_wait_for_block", side_effect=EOFError),
+        suppress(EOFError),
+    ):
+        async for message in messages:
+            is_status = b"event: alive" in message or b"event: consensus" in message
+            received += b"" if is_status else message
+    return received, encoded.call_count
+
+
 @pytest.mark.parametrize("slice_bytes", [100, events.SLICE_BYTES])
-@pytest.mark.parametrize("idle_blocks", [0, 10])
-@pytest.mark.parametrize("kind", ["account", "event", "both"])
+@pytest.mark.parametrize(
+    ("names", "matches"),
+    [
+        ("account asset:ab/C", 4),
+        ("account event:anchored", 8),
+        ("account blocks consensus", 4),
+        ("first last unknown", 2),
+        ("first last account blocks", 5),
+        ("consensus", 0),
+    ],
+)
 async def test_filtered_stream_encodes_only_the_transactions_that_match(
-    kind: str, idle_blocks: int, slice_bytes: int, monkeypatch: pytest.MonkeyPatch
+    names: str, matches: int, slice_bytes: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """From every kind of position, it sends the same as a stream that reads every transaction."""
     monkeypatch.setattr(events, "SLICE_BYTES", slice_bytes)
+    monkeypatch.setattr(events, "SKIPPED_BLOCKS_MAX", 2)
     chain = Chain(make_network())
     for senders in (["com-1", "gov-1", "com-1", "gov-1"], ["com-1"], ["gov-1", "com-1", "gov-1"]):
-        chain.blocks(10)
+        chain.blocks(3)
         chain.block(*map(chain.anchor, senders))
-    chain.blocks(idle_blocks)
+    chain.blocks(1)
     node = make_observer(chain)
-    account = f"account:{format_address(address('gov-1'))}"
-    anchored = "event:anchored"
-    topics = {"account": {account, "asset:ab/C"}, "event": {anchored}, "both": {account, anchored}}
+    aliases = {
+        "account": f"account:{format_address(address('gov-1'))}",
+        "first": f"transaction:{node.chain.receipts(4)[0].transaction_id.hex()}",
+        "last": f"transaction:{node.chain.receipts(12)[2].transaction_id.hex()}",
+        "unknown": f"transaction:{'0' * 64}",
+    }
+    topics = [aliases.get(name, name) for name in names.split()]
 
-    async def replay(*topics: str) -> tuple[bytes, int]:
-        """Return the messages of the whole chain, and the number of encoded transactions."""
-        feed = events.Feed(node)
-        received = b""
-        stream_messages = events._stream_messages  # noqa: SLF001
-        messages = stream_messages(node, feed, Position(0, END_INDEX), frozenset(topics))
-        encode = events._transaction_items  # noqa: SLF001
-        with (
-            patch.object(events, "_transaction_items", wraps=encode) as encoded,
-            patch.object(events, "_wait_for_block", side_effect=EOFError),
-            suppress(EOFError),
-        ):
-            async for message in messages:
-                received += b"" if b"event: alive" in message else message
-        return received, encoded.call_count
-
-    indexed, encoded_count = await replay(*topics[kind])
-    # No index covers transaction ids, so this topic makes the stream read every block.
-    scanned, _ = await replay(*topics[kind], f"transaction:{'0' * 64}")
-    assert indexed == scanned
-    assert indexed.count(b"event: anchored") == encoded_count == (4 if kind == "account" else 8)
+    received, encoded_count = await replay(node, Position(0, END_INDEX), topics)
+    assert encoded_count == matches
+    assert len(re.findall(rb"event: (anchored|transaction)\n", received)) >= matches
+    for indices in [(), (0,), (0, 0), (1,), (1, END_INDEX), (3, END_INDEX), (END_INDEX,)]:
+        indexed, _ = await replay(node, Position(4, *indices), topics)
+        with patch.object(events, "UNFILTERED_TOPICS", topics):
+            scanned, _ = await replay(node, Position(4, *indices), topics)
+        assert indexed == scanned
 
 
 async def test_feed_limits_its_work_and_its_cache_by_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
