@@ -87,7 +87,7 @@ verify them."""
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """Timeouts, in seconds, and resource limits of connections. Only tests change the defaults."""
+    """Timeouts, in seconds, and resource limits of connections. They are not configurable."""
 
     dial_s: float = 3.0
     """Timeout for a TCP connection to one address. A failed attempt is retried with backoff."""
@@ -98,8 +98,10 @@ class Limits:
     tls_close_s: float = 1.0
     """Timeout for the peer to acknowledge a TLS shutdown. The socket is then closed regardless."""
     handshakes_max: int = 128
-    """Maximum number of concurrent inbound TLS handshakes. At this limit, a new handshake cancels
-    the oldest handshake of the source (IP address or IPv6 /64) that has the most in progress."""
+    """Maximum number of concurrent inbound TLS handshakes, together with the channels that wait for
+    a Hello or are closing. At this limit, a new handshake cancels the oldest handshake of the
+    source (IP address or IPv6 /64) that has the most in progress. A node that may open few files
+    lowers it."""
     source_handshakes_per_s: float = 10.0
     """Sustained rate of inbound TLS handshakes from one source. A peer that cannot connect dials
     about once in four seconds, so this is enough for 40 peers behind one address."""

@@ -8,6 +8,7 @@ import asyncio
 import errno
 import socket
 import ssl
+import sys
 import time
 from contextlib import suppress
 from threading import Thread
@@ -21,6 +22,9 @@ from p2p.handshakes import choose_eviction, source_of
 if TYPE_CHECKING:
     from p2p.identity import Identity
     from p2p.peers import Peer
+
+TCP_NOTSENT_LOWAT: Final = 0x201 if sys.platform == "darwin" else 25
+"""The number of this socket option. Some builds of Python, such as conda-forge's, lack its name."""
 
 UNSENT_BYTES_MAX: Final = 128 * 1024
 """Limit on unsent data in the kernel (TCP_NOTSENT_LOWAT). It is small because an urgent message,
@@ -73,13 +77,22 @@ async def accept_connections(
                 sock.close()
                 owner.count_rejection("tls_handshake_rate_limited", address)
                 continue
-            if len(handshakes) >= owner.limits.handshakes_max:
+            if len(handshakes) + _count_unestablished(owner) >= owner.limits.handshakes_max:
+                if not handshakes:
+                    sock.close()
+                    owner.count_rejection("out_of_resources", address)
+                    continue
                 evicted = choose_eviction(handshakes)
                 del handshakes[evicted]
                 evicted.cancel()
             task = group.create_task(_accept_tls(owner, sock, address, identity))
             handshakes[task] = source
             task.add_done_callback(lambda done: handshakes.pop(done, None))
+
+
+def _count_unestablished(owner: ChannelOwner) -> int:
+    """Count the channels that wait for a Hello or are closing. Each still has a file descriptor."""
+    return sum(each.peer is None or each.peer.channel is not each for each in owner.channels)
 
 
 async def _accept_tls(
@@ -258,9 +271,7 @@ def _set_socket_options(sock: socket.socket) -> None:
     """Configure a socket for low latency: no Nagle delay, and a small backlog of unsent data."""
     sock.setblocking(False)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    # Some Linux builds of Python, such as conda-forge's, lack this constant.
-    if hasattr(socket, "TCP_NOTSENT_LOWAT"):
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
+    sock.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
 
 
 def _count_unexpected_error(owner: ChannelOwner, error: Exception, address: str) -> None:

@@ -263,6 +263,20 @@ async def test_an_honest_peer_connects_during_a_flood_of_stalled_handshakes(lab:
     await until(lambda: node.rejection_count("tls_handshake_evicted") >= 268)
 
 
+async def test_channels_without_a_hello_count_as_handshakes(lab: Lab) -> None:
+    """Otherwise a listed peer could use up the node's file descriptors."""
+    lab.set_limits(handshakes_max=1)
+    two = lab.issue("two")
+    node = lab.start(lab.issue("one"), [inbound_config(two)])
+    await lab.connect(node, two)
+    await until(lambda: len(node.network.channels) == 1)
+    await asyncio.sleep(0.01)  # The task of its handshake ends.
+    reader, writer = await asyncio.open_connection("127.0.0.1", node.network.port)
+    lab.cleanup.callback(writer.close)
+    assert await reader.read() == b""
+    assert node.rejection_count("out_of_resources") == 1
+
+
 async def test_aborted_handshakes_leak_no_tasks(lab: Lab) -> None:
     node = lab.start(lab.issue("one"), [])
     await asyncio.sleep(0)
