@@ -17,24 +17,29 @@ import signal
 import sys
 from collections.abc import Coroutine, Mapping
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 import uvloop
+from msgspec.structs import replace
 
 from ledger.crypto import IS_NATIVE, self_test
 from ledger.errors import InvariantViolation
 from node.core.clock import use_clock_file
 from node.errors import ConfigError, FatalError, KeyFileError, TokenUnavailable
-from node.home.config import load_config
+from node.home.config import NodeConfig, load_config
 from node.home.directory import OpenHome, require_not_halted
 from node.home.ineffective import ineffective_settings
 from node.home.members import load_peers, member_paths
 from node.http.server import serve as serve_http
 from node.node import Node
+from node.process.descriptors import RAISE_THE_LIMIT, SocketLimits, divide_descriptors
 from node.process.garbage import collect_when_memory_grows
 from node.process.logs import configure_logging
-from node.process.tuning import tune_garbage_collector, tune_process
+from node.process.tuning import open_files_limit, tune_garbage_collector, tune_process
+from p2p.network import Network
+from p2p.protocol import Limits
 from storage.errors import StorageError
 
 SHUTDOWN_TIMEOUT_S: Final = 5.0
@@ -89,6 +94,8 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
             extra={"advice": "the native verifier is twice as fast; see `mbi version --help`"},
         )
     require_not_halted(home)
+    sockets = _limit_sockets(home, config)
+    config = replace(config, http=replace(config.http, connections_max=sockets.connections_max))
     log.info("loading_state", extra={"state_cache_mib": config.storage.state_cache_mib})
     open_home = OpenHome(home, config)
     for setting, reason in ineffective_settings(config, open_home.genesis, environment):
@@ -96,10 +103,10 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
     if config.dev.clock_file is not None:
         # `OpenHome` has already checked that the genesis allows a clock file.
         _share_clock(home / config.dev.clock_file)
-    node = Node(open_home)
+    node = Node(open_home, partial(Network, limits=Limits(handshakes_max=sockets.handshakes_max)))
     node.core.transaction_log.is_development = open_home.genesis.dev
     try:
-        _run_event_loop(_serve(node, environment, parent_id))
+        _run_event_loop(_serve(node, environment, sockets.waiting_max, parent_id))
     except (Exception, BaseExceptionGroup) as error:
         root_error = _root_cause(error)
         code = _error_code(root_error)
@@ -112,6 +119,18 @@ def run_process(home: Path, environment: Mapping[str, str]) -> int:
         sys.stderr.write(f"node stopped: {code}: {root_error}\n")
         return exit_code_for(root_error)
     return 0
+
+
+def _limit_sockets(home: Path, config: NodeConfig) -> SocketLimits:
+    """Derive the limits of the ports from that on open files, and warn if it lowers a setting."""
+    files_max = open_files_limit()
+    peer_count = len(load_peers(home, config))
+    sockets = divide_descriptors(files_max, peer_count, config.http.connections_max)
+    if sockets.connections_max < config.http.connections_max:
+        reason = f"this process may open only {files_max} files; {RAISE_THE_LIMIT}"
+        fields = {"setting": "http.connections_max", "value": sockets.connections_max}
+        log.warning("setting_lowered", extra=fields | {"reason": reason})
+    return sockets
 
 
 def _parent_to_exit_with(environment: Mapping[str, str]) -> int | None:
@@ -170,7 +189,9 @@ def _share_clock(path: Path) -> None:
         ) from error
 
 
-async def _serve(node: Node, environment: Mapping[str, str], parent_id: int | None = None) -> None:
+async def _serve(
+    node: Node, environment: Mapping[str, str], waiting_max: int, parent_id: int | None
+) -> None:
     """Run the node and its HTTP server until a stop is requested, and then close the node.
 
     If ``parent_id`` is given, the node also stops when the process with that id exits.
@@ -186,7 +207,7 @@ async def _serve(node: Node, environment: Mapping[str, str], parent_id: int | No
     try:
         async with asyncio.TaskGroup() as group:
             node_tasks = [group.create_task(node.run(), name="node")]
-            http_task = group.create_task(serve_http(node), name="http")
+            http_task = group.create_task(serve_http(node, waiting_max), name="http")
             node_tasks.append(group.create_task(_watch_members(node, environment), name="members"))
             collector = collect_when_memory_grows(node.metrics)
             node_tasks.append(group.create_task(collector, name="garbage"))

@@ -77,6 +77,12 @@ def raise_open_files_limit() -> None:
             resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard_limit))
 
 
+def open_files_limit() -> int:
+    """Return the number of file descriptors that this process may have now."""
+    soft_limit, _hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return soft_limit
+
+
 def _request_long_time_slices() -> None:
     """Request longer time slices for this thread and its future threads, at the same CPU share.
 

@@ -12,12 +12,14 @@ import socket
 from collections import deque
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
+from functools import partial
 from typing import Final
 
 from node.core.metrics import Metrics
 from node.http.limits.budget import FairQueue
-from node.http.limits.clients import Client, ClientTable, parse_ip_address
-from node.http.limits.connection import CONNECTION_COST_S
+from node.http.limits.clients import Client, parse_ip_address
+from node.http.limits.connection import CONNECTION_COST_S, ConnectionTable
+from node.http.limits.send_queue import limit_unsent
 
 LISTEN_BACKLOG: Final = 4096
 """Number of connections that the kernel holds until the node accepts them."""
@@ -36,16 +38,22 @@ class Listener:
     """Listens on the HTTP port until it is closed."""
 
     def __init__(
-        self, clients: ClientTable, new_protocol: Callable[[], asyncio.Protocol], metrics: Metrics
+        self,
+        table: ConnectionTable,
+        new_protocol: Callable[[socket.socket], asyncio.Protocol],
+        metrics: Metrics,
+        waiting_max: int,
     ) -> None:
         """Create a listener. It accepts no connection until :meth:`listen` is called.
 
         Args:
-            clients: Finds the client of an address.
+            table: Has the started connections, and finds the client of an address.
             new_protocol: Creates the protocol object of a connection.
             metrics: Counts the connections that are closed because too many are waiting.
+            waiting_max: The number of sockets that may be open beyond ``http.connections_max``.
         """
-        self._clients = clients
+        self._table = table
+        self._sockets_max = table.config.connections_max + waiting_max
         self._new_protocol = new_protocol
         self._metrics = metrics
         self._loop = asyncio.get_running_loop()
@@ -71,6 +79,7 @@ class Listener:
             self._listening_sockets.enter_context(listening)
             self._listening_sockets.callback(self._loop.remove_reader, listening)
             listening.setblocking(False)
+            limit_unsent(listening)
             self._resume_accepting(listening)
 
     def close(self) -> None:
@@ -86,6 +95,8 @@ class Listener:
 
     def _accept(self, listening: socket.socket) -> None:
         for _ in range(ACCEPTS_MAX):
+            if not self._waiting and self._count_sockets() >= self._sockets_max:
+                break  # The connections that are starting make room within a few iterations.
             try:
                 connection, (host, *_) = listening.accept()
             except BlockingIOError, ConnectionAbortedError:
@@ -95,27 +106,34 @@ class Listener:
                 self._loop.remove_reader(listening)
                 self._loop.call_later(ACCEPT_RETRY_DELAY_S, self._resume_accepting, listening)
                 break
-            client = self._clients.client_at(parse_ip_address(host))
+            client = self._table.clients.client_at(parse_ip_address(host))
             if client.is_trusted:
                 self._start(connection)
             else:
                 self._enqueue(client, connection)
+            if self._waiting_count > WAITING_MAX or self._count_sockets() > self._sockets_max:
+                self._reject_one(newest=client)
         if self._next_start is None:
             self._start_waiting()
 
+    def _count_sockets(self) -> int:
+        """Count the open sockets. One that has almost finished starting counts twice."""
+        return self._waiting_count + len(self._starting) + len(self._table.with_open_socket)
+
     def _enqueue(self, client: Client, connection: socket.socket) -> None:
-        """Queue a connection, and close an older one if too many are waiting."""
-        connections = self._waiting.setdefault(client, deque())
-        connections.append(connection)
+        self._waiting.setdefault(client, deque()).append(connection)
         self._waiting_count += 1
         self._turns.add(client)
-        if self._waiting_count > WAITING_MAX:
-            # The client with the most waiting connections should lose one, but the search for that
-            # client is slow. As a shortcut, `client` loses one if it has several waiting.
-            rejected = client if len(connections) > 1 else self._client_with_most_waiting()
-            rejected.used_s += CONNECTION_COST_S
-            self._take_oldest(rejected).close()
-            self._metrics.http_rejected.labels("connections").inc()
+
+    def _reject_one(self, newest: Client) -> None:
+        """Close a waiting connection, because the one of ``newest`` has exceeded a limit."""
+        # The client with the most waiting connections should lose one, but the search for that
+        # client is slow. As a shortcut, `newest` loses one if it has several waiting.
+        has_several = len(self._waiting.get(newest, ())) > 1
+        rejected = newest if has_several else self._client_with_most_waiting()
+        rejected.used_s += CONNECTION_COST_S
+        self._take_oldest(rejected).close()
+        self._metrics.http_rejected.labels("connections").inc()
 
     def _client_with_most_waiting(self) -> Client:
         return max(self._waiting, key=lambda client: len(self._waiting[client]))
@@ -151,4 +169,5 @@ class Listener:
 
     async def _attach_protocol(self, connection: socket.socket) -> None:
         with suppress(OSError):  # The client may already have reset the connection.
-            await self._loop.connect_accepted_socket(self._new_protocol, connection)
+            new_protocol = partial(self._new_protocol, connection)
+            await self._loop.connect_accepted_socket(new_protocol, connection)

@@ -9,6 +9,7 @@ works in short slices of time, and pauses after each.
 """
 
 import asyncio
+import socket
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from time import perf_counter
@@ -18,6 +19,12 @@ from aiohttp import web
 
 from node.history.snapshots.export import Export, can_export
 from node.http.limits.connection import CONNECTION, CONNECTION_TABLE
+from node.http.limits.send_queue import (
+    UNSENT_BYTES_MAX,
+    lift_unsent_limit,
+    limit_unsent,
+    unsent_bytes,
+)
 from node.http.middleware import start_stream
 from node.http.problems import COMMON_HEADERS, SnapshotForbidden, SnapshotUnavailable
 from node.http.routing import get
@@ -48,6 +55,8 @@ READ_BYTES_PER_S_MIN: Final = 128 * 1024
 database from freeing disk space, so a client must not be able to prolong it at will."""
 READ_GRACE_S: Final = 60.0
 """Time by which a client may fall behind ``READ_BYTES_PER_S_MIN``."""
+SEND_QUEUE_POLL_S: Final = 0.05
+"""Interval at which the end of an export checks whether the kernel has sent the file."""
 
 EXPORT_LOCK: Final = web.AppKey[asyncio.Lock]("export_lock")
 """The key under which the aiohttp application stores the export lock. The lock is held while a
@@ -80,11 +89,31 @@ async def snapshot(node: Node, request: web.Request) -> web.StreamResponse:
             response = web.StreamResponse(headers=COMMON_HEADERS | {"X-Accel-Buffering": "no"})
             response.content_type = MEDIA_TYPE
             await start_stream(request, response)
+            connection = request[CONNECTION]
+            # The kernel needs enough data to keep a long link busy while the export pauses. Only
+            # the holder of the lock may leave that much to it.
+            lift_unsent_limit(connection.socket)
             try:
                 await _send(node, request, response, parts)
+                await _restore_unsent_limit(connection.socket)
             except TimeoutError:  # The client reads too slowly, so close its connection.
-                request.app[CONNECTION_TABLE].evict(request[CONNECTION], reason="write_stall")
+                request.app[CONNECTION_TABLE].evict(connection, reason="write_stall")
+            except BaseException:
+                connection.close()
+                raise
     return response
+
+
+async def _restore_unsent_limit(sock: socket.socket) -> None:
+    """Limit the unsent output again, and wait until it is within that limit.
+
+    Raises:
+        TimeoutError: The client reads too slowly.
+    """
+    limit_unsent(sock)
+    async with asyncio.timeout(READ_GRACE_S + unsent_bytes(sock) / READ_BYTES_PER_S_MIN):
+        while unsent_bytes(sock) > UNSENT_BYTES_MAX:  # noqa: ASYNC110 - no event reports this
+            await asyncio.sleep(SEND_QUEUE_POLL_S)
 
 
 async def _prepare_export(node: Node, cleanup: ExitStack) -> Iterator[bytes]:

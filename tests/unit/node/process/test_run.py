@@ -32,13 +32,13 @@ def test_the_node_stops_if_its_parent_exits_during_loading(monkeypatch: pytest.M
         await asyncio.sleep(DEADLINE_S)
         raise AssertionError("the node did not notice that its parent has exited")
 
-    def load_node(_home: OpenHome) -> Mock:
+    def load_node(_home: OpenHome, _new_network: object) -> Mock:
         getppid.return_value = 1  # The parent exits, and the init process adopts the node.
         return Mock(run=run_until_stopped)
 
     monkeypatch.setattr("os.getppid", getppid)
     monkeypatch.setattr(process, "Node", load_node)
-    monkeypatch.setattr(process, "serve_http", lambda _: asyncio.sleep(0))
+    monkeypatch.setattr(process, "serve_http", lambda *_: asyncio.sleep(0))
     assert process.run_process(Path(), {process.EXIT_WITH_PARENT: "1"}) == 0
 
 
@@ -55,8 +55,8 @@ def test_the_http_server_stops_before_the_node(monkeypatch: pytest.MonkeyPatch) 
             await asyncio.sleep(0)
         ended.append(name)
 
-    monkeypatch.setattr(process, "Node", lambda _: Mock(run=lambda: run("node", 0)))
-    monkeypatch.setattr(process, "serve_http", lambda _: run("server", 9))
+    monkeypatch.setattr(process, "Node", lambda *_: Mock(run=lambda: run("node", 0)))
+    monkeypatch.setattr(process, "serve_http", lambda *_: run("server", 9))
     assert process.run_process(Path(), {}) == 0
     assert ended == ["server", "node"]
 
@@ -68,7 +68,7 @@ def test_a_running_node_collects_garbage(monkeypatch: pytest.MonkeyPatch) -> Non
 
     collector = AsyncMock()
     monkeypatch.setattr(process, "collect_when_memory_grows", collector)
-    monkeypatch.setattr(process, "Node", lambda _: Mock(run=run))
-    monkeypatch.setattr(process, "serve_http", lambda _: asyncio.sleep(0))
+    monkeypatch.setattr(process, "Node", lambda *_: Mock(run=run))
+    monkeypatch.setattr(process, "serve_http", lambda *_: asyncio.sleep(0))
     assert process.run_process(Path(), {}) == 0
     collector.assert_awaited_once()

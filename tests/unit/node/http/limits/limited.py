@@ -102,6 +102,16 @@ class LimitedServer:
 
 @contextmanager
 def limited_server(served: Served, **settings: Any) -> Iterator[LimitedServer]:
+    """Do the same as :func:`running_server`, and check that closed connections leave nothing."""
+    with running_server(served, **settings) as limited:
+        yield limited
+        limited.sockets.close()
+        wait_until(lambda: len(limited.table) == 0)
+        assert limited.table.memory_bytes == 0
+
+
+@contextmanager
+def running_server(served: Served, **settings: Any) -> Iterator[LimitedServer]:
     """Serve the shared node on another port, with some of the ``http`` settings changed."""
     home = served.node.home
     http = replace(home.config.http, port=free_port(1), **settings)
@@ -132,7 +142,5 @@ def limited_server(served: Served, **settings: Any) -> Iterator[LimitedServer]:
         wait_until(lambda: len(table.clients) == 1 and len(table) == 0)
         with ExitStack() as sockets:
             yield LimitedServer(served, table, sockets)
-        wait_until(lambda: len(table) == 0)
-        assert table.memory_bytes == 0
     finally:
         asyncio.run_coroutine_threadsafe(stop(), served.loop).result(DEADLINE_S)

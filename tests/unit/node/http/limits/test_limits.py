@@ -5,12 +5,14 @@ import select
 import socket
 import threading
 import tracemalloc
+from functools import partial
 from time import perf_counter
 from unittest.mock import patch
 
 import pytest
 from aiohttp import web
 
+from node.http import server
 from node.http.limits import budget
 from node.http.limits import per_request as limits
 from node.http.limits.connection import HttpConnection
@@ -433,3 +435,32 @@ def test_a_new_connection_overtakes_a_flood_of_new_connections(
         assert started.index(source) < 30
         wait_until(lambda: len(started) + limited.rejected("connections") - rejected == 101)
         assert len(started) < 101
+
+
+@pytest.mark.parametrize("source", [ATTACKER, TRUSTED])
+def test_a_flood_never_has_more_sockets_than_the_limits_allow(
+    served: Served, monkeypatch: pytest.MonkeyPatch, source: str
+) -> None:
+    """This includes the connections that are waiting, starting or closing."""
+    accepted: list[socket.socket] = []
+    open_counts = []
+    accept = socket.socket.accept
+
+    def accept_and_count(listening: socket.socket) -> object:
+        connection, address = accept(listening)
+        accepted.append(connection)
+        open_counts.append(sum(each.fileno() >= 0 for each in accepted))
+        return connection, address
+
+    monkeypatch.setattr(server, "serve", partial(server.serve, waiting_max=4))
+    with limited_server(served, connections_max=8) as limited:
+        monkeypatch.setattr(socket.socket, "accept", accept_and_count)
+        all_connected = threading.Event()
+        served.loop.call_soon_threadsafe(all_connected.wait)
+        try:
+            for _ in range(100):
+                limited.connect(source)
+        finally:
+            all_connected.set()
+        assert limited.request(HONEST, "/healthz").status == 200
+    assert max(open_counts) <= 8 + 4 + 1  # The listener accepts one before it rejects another.
