@@ -119,7 +119,7 @@ def test_balances_wait_for_the_highest_block_of_any_node(pilot: Path) -> None:
     class LaggingNode(FakeNode):
         def respond(self, target: str, body: bytes) -> bytes:
             amount = "5" if "min_height=9" in target else "stale"
-            self.documents[target.partition("?")[0]] = {"items": [{"amount": amount}]}
+            self.documents.setdefault(target.partition("?")[0], {"items": [{"amount": amount}]})
             return super().respond(target, body)
 
     network = load_network(pilot)
