@@ -405,7 +405,7 @@ def test_missing_officer_is_reported_once_before_signing(office: Office, proxy: 
 
 
 def test_first_officer_cannot_approve_for_her_own_account_by_mistake(office: Office) -> None:
-    line = f"{office.run.line} --yes {office.cosigner('ben')} --out approval.json"
+    line = f"{office.run.line} --sender alice --yes {office.cosigner('ben')} --out approval.json"
     assert "with --sender" in command(line, 1).err
     assert not Path("approval.json").exists()
 
