@@ -295,8 +295,11 @@ async function scrollIntoPlace(visit) {
 /** Go to another page without reloading the document. */
 async function navigate(href) {
   acknowledgedChainChanges = live.chainChanges;
+  const focusedBefore = document.activeElement;
   history.pushState(null, "", href);
   await renderCurrentPage();
+  // During the download, the user may have moved on, for example to type in the search field.
+  if (![focusedBefore, document.body].includes(document.activeElement)) return;
   // Moving the focus makes a screen reader continue with the new content.
   document.getElementById("content").focus({ preventScroll: true });
 }

@@ -173,6 +173,23 @@ test("a tap on a search result opens it, and not the link beneath it", async () 
   await page.close();
 });
 
+test("a new page takes the focus, unless the user has begun to type during its download", async () => {
+  const page = await openPage(nodeUrl);
+  const download = Promise.withResolvers();
+  await page.route("**/pages/orders.js", (route) => download.promise.then(() => route.continue()));
+  await page.getByRole("link", { name: "Orders", exact: true }).click();
+  await page.keyboard.type("/al");
+  download.resolve();
+  await waitForText(page, /Every order is public/);
+  await page.keyboard.type("ice");
+  assert.equal(await page.getByRole("combobox").inputValue(), "alice");
+  await page.keyboard.press("Enter");
+  await page.locator("main:focus", { hasText: "Statement" }).waitFor();
+  await page.getByRole("link", { name: "Blocks", exact: true }).click();
+  await page.locator("main:focus .blocks").waitFor();
+  await page.close();
+});
+
 test("choosing an organisation brings its row into view, also from its own page", async () => {
   const page = await openPage(nodeUrl, { viewport: { width: 1440, height: 300 } });
   for (const [id, name] of [["issuer", /issuer/i], ["com-1", /Bank One/]]) {
