@@ -1,7 +1,7 @@
 // The number of lines of a statement, and the money that they moved in and out.
-import { html } from "./vendor/preact-htm.js";
+import { html, useLayoutEffect, useState } from "./vendor/preact-htm.js";
 import { Amount } from "./components.js";
-import { formatCount, isTitle } from "./format.js";
+import { asSentence, formatCount, isTitle } from "./format.js";
 
 const RETURNED_NOTE = "An amount that was locked counts as out, and again as in if it was returned.";
 
@@ -23,7 +23,7 @@ function sumByAsset(lines) {
  * `showsBalances` adds each asset's balance before its first line and after its last.
  */
 export function LineTotals({ list: { items: lines, loadMore, firstPage, lastPage }, showsBalances }) {
-  if (loadMore) return html`<p class="muted">The totals appear here once all earlier lines are shown.</p>`;
+  if (loadMore) return html`<${LoadAll} loadMore=${loadMore} lineCount=${lines.length} />`;
   if (lines.length === 0) return null;
   function renderSum({ asset, decimals, credits, debits, opening, closing }) {
     const inAsset = (amount) => html`<${Amount} amount=${amount} asset=${asset} decimals=${{ [asset]: decimals }} />`;
@@ -39,4 +39,31 @@ export function LineTotals({ list: { items: lines, loadMore, firstPage, lastPage
     ${sumByAsset(lines).map(renderSum)}
     ${lines.some(({ kind }) => ["lock", "release"].includes(kind)) && html`<p class="muted">${RETURNED_NOTE}</p>`}
   </div>`;
+}
+
+/**
+ * The button that calls `loadMore` until the list is whole. A busy account can have more lines than a
+ * browser can hold, so the user can stop it. It also stops when it is no longer on the page.
+ */
+function LoadAll({ loadMore, lineCount }) {
+  // Each new `step` that `isLoading` makes one call.
+  const [step, setStep] = useState({ isLoading: false });
+  const { isLoading, error } = step;
+  useLayoutEffect(() => {
+    if (!isLoading) return undefined;
+    let isStopped = false;
+    loadMore()
+      .then(() => ({ isLoading: true }), (caught) => ({ isLoading: false, error: caught }))
+      .then((next) => isStopped || setStep(next));
+    return () => (isStopped = true);
+  }, [step]);
+  const note = isLoading ? `Loading… ${formatCount(lineCount, "line")} so far.` : "The totals need all earlier lines.";
+  return html`
+    <p class="actions load-all">
+      <button class="button" type="button" onClick=${() => setStep({ isLoading: !isLoading })}>
+        ${isLoading ? "Stop" : "Show totals"}
+      </button>
+      <span class="muted">${note}</span>
+    </p>
+    ${error && html`<p class="bad" role="alert">${asSentence(error.message)}</p>`}`;
 }

@@ -1,5 +1,5 @@
 // The statement on an account's page: its debits and credits, with filters and a CSV download.
-import { html, useRef, useState } from "./vendor/preact-htm.js";
+import { html, useMemo, useRef, useState } from "./vendor/preact-htm.js";
 import { usePagedList } from "./api.js";
 import { Account, HistoryStart, ListEnd, Quote, Section, Shortened, useHistoryStartMs } from "./components.js";
 import {
@@ -78,7 +78,7 @@ export function Statement({ address, height, balances, status }) {
       <span class="muted">The CSV file has times in UTC.${showsTransactions && ` ${STATEMENT_NOTE}`}</span>
     </p>
     <${Coverage} period=${period} list=${list} />
-    ${!showsTransactions && html`<${LineTotals} list=${list} showsBalances=${!hasBalances(list)} />`}
+    ${!showsTransactions && html`<${LineTotals} key="totals ${path}" list=${list} showsBalances=${!hasBalances(list)} />`}
     ${rows}
     ${isEmpty && html`<p>${emptyText}</p>`}`;
   // The warning above the rows is not repeated below them, unless a later page has changed it.
@@ -254,6 +254,8 @@ function Lines({ lines, namesAssets }) {
       <tr class="group"><th scope="rowgroup" colspan="5">${date}</th></tr>
       ${linesOfDay.map(renderLine)}
     </tbody>`;
+  // The page is redrawn at each poll, and "Show totals" can load thousands of lines.
+  const days = useMemo(() => groupByDate(lines).map(renderDay), [lines[0], lines.at(-1), namesAssets]);
   return html`<table class="statement">
     <thead>
       <tr>
@@ -264,7 +266,7 @@ function Lines({ lines, namesAssets }) {
         <th scope="col" class="number">Balance</th>
       </tr>
     </thead>
-    ${groupByDate(lines).map(renderDay)}
+    ${days}
   </table>`;
 }
 

@@ -30,6 +30,28 @@ test("a statement of 300 lines needs one press, and then has its totals", async 
   await page.close();
 });
 
+test("one button beside the totals loads all lines, and continues after a failure or a stop", async () => {
+  const carol = await keyOf("carol");
+  await Promise.all(Array.from({ length: 12 }, () => send("bob", Array(100).fill(payment(carol, "1")))));
+  const page = await openPage(`${url}/account/${carol.address}`);
+  const button = page.getByRole("button", { name: "Show totals" });
+  await page.route(/cursor/, (route) => route.abort(), { times: 1 });
+  await button.click();
+  assert.doesNotMatch(await waitForText(page, /The node is not responding/), /Money in/);
+  await assertFitsPhone(page);
+
+  const response = Promise.withResolvers();
+  await page.route(/cursor/, (route) => response.promise.then(() => route.continue()));
+  await button.click();
+  await page.getByRole("button", { name: "Stop" }).click();
+  response.resolve();
+  await page.locator(".statement .row-link").nth(599).waitFor();
+  assert.doesNotMatch(await page.locator("main").innerText(), /Money in|Loading/);
+  await button.click();
+  assert.match(await waitForText(page, /Money in/), /1,200 lines .*Money in 12.00 issuer\/MYR, out 0.00/);
+  await page.close();
+});
+
 test("a payment that was refused as expired has a page that says how to decide", async () => {
   const status = await client.request("/v1/status");
   const fields = { sender: alice.address, nonce: 1n, operations: [payment(bob, "1")], memo: "" };
