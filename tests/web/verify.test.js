@@ -303,3 +303,16 @@ test("the sample certificate is offered only where it is attested, and is valid"
   assert.equal(await offer.count(), 0, "a production network does not offer it");
   await page.close();
 });
+
+test("a chain without a block gives its verdict as soon as it has one", async () => {
+  const status = await (await fetch(`${nodeUrl}/v1/status`)).json();
+  const json = { type: "/problems/not_provable_yet", code: "not_provable_yet", detail: "no later block" };
+  const page = await openPage(`${nodeUrl}/blocks`);
+  await page.route("**/v1/status", (route) => route.fulfill({ json: { ...status, height: 0 } }));
+  await page.route("**/v1/state/*/proof", (route) => route.fulfill({ status: 404, json }));
+  await page.goto(`${nodeUrl}/verify`);
+  assert.deepEqual(await verdicts(page, "early"), ["No verdict yet"]);
+  await page.unrouteAll();
+  await page.getByRole("heading", { name: "Unknown document" }).waitFor();
+  await page.close();
+});

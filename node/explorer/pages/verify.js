@@ -8,7 +8,7 @@ import { Client, hashFile } from "../client/mbi.js";
 import { nowMs, useTicks } from "../clock.js";
 import { BlockLink, Command, Expiry, Facts, Id, Name, OrganisationId, Quote, Section, Time } from "../components.js";
 import { FileButton, useFileCheck } from "../file-check.js";
-import { TIME_ZONE, asSentence, formatCount, formatDate, formatDateTime } from "../format.js";
+import { TIME_ZONE, asSentence, formatCount, formatDateTime } from "../format.js";
 import { useLive } from "../live.js";
 import { loadLabels } from "../proof-labels.js";
 import { ProofVerdict } from "../proof-verdicts.js";
@@ -18,8 +18,10 @@ const client = new Client(NODE_URL);
 const SAMPLE_PATH = "explorer/sample-certificate.txt";
 /** A text editor can add its own extension when it saves a proof. */
 const PROOF_FILE_NAME = /\.proof(\.txt)?$/i;
+/** The error for a state that no block certifies yet, as on a chain that has only its genesis. */
+const NOT_PROVABLE_CODE = "not_provable_yet";
 /** The errors of the page's own requests and of the client's that a later check may not meet. */
-const TEMPORARY_CODES = ["unreachable", "unexpected_response", "not_ready", "rate_limited"];
+const TEMPORARY_CODES = ["unreachable", "unexpected_response", "not_ready", "rate_limited", NOT_PROVABLE_CODE];
 /** The shortest time between two repeats of a failed check, so that its error can be read. */
 const REPEAT_INTERVAL_MS = 5000;
 
@@ -55,6 +57,7 @@ function useRecovery(attempt, start) {
   useLayoutEffect(() => {
     const isDue = performance.now() - repeatedMs.current >= REPEAT_INTERVAL_MS;
     if (!TEMPORARY_CODES.includes(attempt?.error?.code) || !status?.ready || !isDue) return;
+    if (attempt.error.code === NOT_PROVABLE_CODE && status.height === 0) return;
     repeatedMs.current = performance.now();
     start([attempt.file]);
   }, [updatedMs]);
@@ -154,7 +157,11 @@ function SampleOffer() {
 
 function Outcome({ file, result, error, refusal }) {
   let content = html`<p>Checking the proofs…</p>`;
-  if (error || refusal) {
+  if (error?.code === NOT_PROVABLE_CODE) {
+    content = html`
+      <h3 class="verdict">No verdict yet</h3>
+      <p>The answer can be proven only after the network's next block. This page will then check the file again.</p>`;
+  } else if (error || refusal) {
     content = html`
       <h3 class="verdict">No verdict</h3>
       <p>${refusal ?? `${asSentence(error.message)} Try again, or use another node.`}</p>`;
@@ -215,10 +222,10 @@ function Attestation(attestation) {
   const proofPath = `v1/state/${stateKey}/proof`;
   const rows = [
     ["Organisation", html`${link}, a ${kind} member`],
-    ["Attested", formatDate(attestation.timeMs)],
+    ["Attested", formatDateTime(attestation.timeMs)],
     revokedMs === null
       ? ["Valid until", html`<${Expiry} ms=${attestation.untilMs} />`]
-      : ["Revoked", formatDate(revokedMs)],
+      : ["Revoked", formatDateTime(revokedMs)],
     ["Proof", html`<a href=${proofPath} download="attestation.proof">Download</a>`],
   ];
   return html`<li>
