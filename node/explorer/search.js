@@ -37,7 +37,7 @@ const MAY_BE_BEHIND = "No results on this node, which is not ready and may lack 
  * Return the `items` that match a query, and a `note` if they are not the whole answer. If
  * `needsChoice` is set, no item may be opened unless the user has chosen it.
  */
-async function fetchResults(query) {
+export async function fetchResults(query) {
   if (!query) return null;
   const ids = findIds(query);
   const heights = findAll(query, HEIGHT);
@@ -157,7 +157,7 @@ function explainNoResults({ has_more: hasMore, first_height: firstHeight }) {
   return firstHeight ? `No results since block ${firstHeight}.` : "No results on this chain.";
 }
 
-function describeMatch({ matched_words: words = [] }) {
+export function describeMatch({ matched_words: words = [] }) {
   if (words.length === 0) return null;
   return html`<span class="memo">matches ${formatList(words.map((word) => `“${word}”`))}</span>`;
 }

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { Client, newKey } from "../../clients/js/mbi.js";
-import { accounts, closeBrowser, nodeUrl, openPage, pageErrors, waitForText } from "./browser.js";
+import { accounts, assertFitsPhone, closeBrowser, nodeUrl, openPage, pageErrors, waitForText } from "./browser.js";
 
 after(closeBrowser);
 
@@ -144,6 +144,30 @@ test("an id or an address in capitals works in the URL of a page", async () => {
     await waitForText(page, text);
   }
   assert.deepEqual(pageErrors, []);
+});
+
+test("a link without a whole id searches for its text, and opens only what the user chooses", async () => {
+  const pages = {
+    "/account/bob": `/account/${bob.address}`,
+    [`/tx/${id.slice(0, 8)}`]: `/tx/${id}`,
+    [`/tx/${id}).`]: `/tx/${id}`,
+    [`/settlement/${id.slice(0, 8)}`]: `/tx/${id}`,
+    [`/block/height ${height}`]: `/block/${height}`,
+    "/asset/MYR": "/asset/issuer/MYR",
+  };
+  for (const [link, path] of Object.entries(pages)) {
+    await page.goto(nodeUrl + link);
+    assert.doesNotMatch(await waitForText(page, /searched for that text/), /expected/);
+    await assertFitsPhone(page);
+    await page.locator("main .row-link").first().click();
+    await page.waitForURL(nodeUrl + path);
+  }
+  await page.goto(`${nodeUrl}/tx/abababab`);
+  await waitForText(page, /No results on this chain/);
+  for (const name of ["tx", "account", "block", "asset", "title", "settlement"]) {
+    await page.goto(`${nodeUrl}/${name}`);
+    await waitForText(page, /This link names no/);
+  }
 });
 
 test("a mistyped address shows a page, at any depth", async () => {

@@ -9,7 +9,6 @@ import {
   Facts,
   Id,
   ListEnd,
-  LoadingOrError,
   OrganisationId,
   Quote,
   STILL_LOCKED,
@@ -17,6 +16,7 @@ import {
 } from "../components.js";
 import { formatCount, formatNumber, isTitle, shortAddress } from "../format.js";
 import { useLive, useRefreshKey } from "../live.js";
+import { MissingObject } from "../missing-object.js";
 import { Statement } from "../statement.js";
 
 export default function AccountPage({ id }) {
@@ -28,7 +28,7 @@ export default function AccountPage({ id }) {
   const balanceList = useLongList(data?.has_more_balances, "balances?type=fungible&limit=100");
   const titleList = useLongList(data?.has_more_balances, "balances?type=title&limit=20");
   const lockedList = useLongList(data?.has_more_locked, "locked?limit=20");
-  if (!data || !status) return html`<${LoadingOrError} error=${error} />`;
+  if (!data || !status) return html`<${MissingObject} noun="account" id=${id} error=${error} />`;
 
   const { account, height } = data;
   const balances = (balanceList.items ?? data.balances)

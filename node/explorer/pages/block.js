@@ -2,10 +2,11 @@
 import { html } from "../vendor/preact-htm.js";
 import { ApiError, request, usePagedList, useResource } from "../api.js";
 import { verifyBlock } from "../client/verify.js";
-import { BlockLink, Facts, Id, ListEnd, LoadingOrError, OrganisationId, Section } from "../components.js";
+import { BlockLink, Facts, Id, ListEnd, OrganisationId, Section } from "../components.js";
 import { capitalize, formatCount, formatDate, formatNumber, formatTime } from "../format.js";
 import { TransactionList } from "../lists.js";
 import { useLive } from "../live.js";
+import { MissingObject } from "../missing-object.js";
 import { CHAMBERS, Seat, chamberMembers } from "../validators.js";
 import { Verification } from "../verification.js";
 
@@ -15,7 +16,7 @@ export default function BlockPage({ id }) {
   const isInThePast = Number(id) < latestHeight;
   const path = `/v1/blocks/${encodeURIComponent(id)}`;
   const { data: block, error } = useResource(path, isInThePast ? null : latestHeight);
-  if (!block) return html`<${LoadingOrError} error=${error} />`;
+  if (!block) return html`<${MissingObject} noun="block" id=${id} error=${error} />`;
 
   const hashRow = (name, value) => [
     name,

@@ -11,7 +11,6 @@ import {
   Facts,
   HistoryStart,
   Id,
-  LoadingOrError,
   Organisations,
   Section,
   StatusLabel,
@@ -20,6 +19,7 @@ import {
 import { endingLabel } from "../format.js";
 import { TransactionList, dateColumn } from "../lists.js";
 import { useLive, useRefreshKey } from "../live.js";
+import { MissingObject } from "../missing-object.js";
 import { findEndMs } from "../settlement-end.js";
 
 const TRANSFER_TITLES = {
@@ -37,7 +37,7 @@ export default function SettlementPage({ id }) {
   const historyPath = `/v1/history/settlement/${encodedId}?limit=100`;
   const { data: newestFirst } = useResource(historyPath, refreshKey, requestAll);
   const history = newestFirst?.items.toReversed() ?? [];
-  if (!data) return html`<${LoadingOrError} error=${error} />`;
+  if (!data) return html`<${MissingObject} noun="settlement" id=${id} error=${error} />`;
 
   const { settlement, parties, organisations, decimals } = data;
   const isOpen = ["open", "expired"].includes(settlement.outcome);

@@ -9,7 +9,6 @@ import {
   BlockLink,
   Facts,
   Id,
-  LoadingOrError,
   Name,
   Organisations,
   Quote,
@@ -34,6 +33,7 @@ import {
 } from "../format.js";
 import { isLiftForReplacement } from "../freezes.js";
 import { live, useLive, useRefreshKey } from "../live.js";
+import { MissingObject } from "../missing-object.js";
 import { OrderOutcomes, hasOrders } from "../order-outcomes.js";
 import { Sentence, actorOf, isProven } from "../sentences.js";
 import { TransactionProof } from "../transaction-proof.js";
@@ -63,7 +63,7 @@ export default function TransactionPage({ id }) {
   const isInBlock = Number.isInteger(transaction?.height);
   const block = useResource(isInBlock ? `/v1/blocks/${transaction.height}` : null).data;
   const problem = useResource(transaction?.code ? `/v1/problems/${transaction.code}` : null).data;
-  if (!transaction || !network || !nodeStatus) return html`<${LoadingOrError} error=${error} />`;
+  if (!transaction || !network || !nodeStatus) return html`<${MissingObject} noun="transaction" id=${id} error=${error} />`;
   if (transaction.status === "unknown") {
     const { statusBefore } = transaction;
     return statusBefore && html`<${UnknownTransaction} id=${id} transaction=${transaction} status=${statusBefore} />`;
