@@ -36,7 +36,7 @@ function when({ transaction: { id, time_ms: timeMs } }) {
 function describeTerm(untilMs, state = "in force") {
   if (isNever(untilMs)) return `is ${state}`;
   if (hasPassed(untilMs)) return `expired on ${formatDateTime(untilMs)}`;
-  return html`is ${state} until <${Expiry} ms=${untilMs} format=${formatDateTime} />`;
+  return html`is ${state} until <${Expiry} ms=${untilMs} />`;
 }
 
 /** Return the steps of a history that follow an event. A step is an `event` with its `transaction`. */

@@ -3,7 +3,7 @@ import { html } from "./vendor/preact-htm.js";
 import { requestAll, useResource } from "./api.js";
 import { nowMs } from "./clock.js";
 import { Expiry, Facts, Section } from "./components.js";
-import { REGISTER_CLASSES, formatAmount, formatClass, formatDate, formatNumber, isSandboxFor } from "./format.js";
+import { REGISTER_CLASSES, formatAmount, formatClass, formatDateTime, formatNumber, isSandboxFor } from "./format.js";
 import { useRefreshKey } from "./live.js";
 
 /** Licences change rarely and can take many requests, so they are reloaded slowly. */
@@ -21,7 +21,7 @@ export function useAssetLicence(asset) {
 export function EndedLicence({ asset, licence }) {
   if (!licence || licence.until_ms >= nowMs()) return null;
   return html`<p class="lead">
-    <b class="bad">The licence (${formatClass(licence.licence_class)}) of ${licence.holder} ended on ${formatDate(licence.until_ms)}.</b>
+    <b class="bad">The licence (${formatClass(licence.licence_class)}) of ${licence.holder} ended on ${formatDateTime(licence.until_ms)}.</b>
     ${" "}${describeEffect(asset, licence)}
   </p>`;
 }

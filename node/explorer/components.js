@@ -8,7 +8,6 @@ import {
   formatAmount,
   formatCommandTime,
   formatCount,
-  formatDate,
   formatDateTime,
   formatDuration,
   formatNumber,
@@ -91,14 +90,15 @@ const EXPIRY_NOTICE_MS = 60 * DAY_MS;
 /** The `past` of `Expiry` for a settlement or a hold, whose deadline releases nothing. */
 export const STILL_LOCKED = "passed; the assets stay locked until someone cancels it";
 
-/** An expiry date, with the remaining time if the date is near, or with `past` once it has passed. */
-export function Expiry({ ms, past = "expired", format = formatDate }) {
+/** An expiry, with the remaining time if it is near, or with `past` once it has passed. */
+export function Expiry({ ms, past = "expired" }) {
   if (isNever(ms)) return "no expiry";
   const remainingMs = ms - nowMs();
-  if (remainingMs <= 0) return `${format(ms)} (${past})`;
-  if (remainingMs > EXPIRY_NOTICE_MS) return format(ms);
+  const time = formatDateTime(ms);
+  if (remainingMs <= 0) return `${time} (${past})`;
+  if (remainingMs > EXPIRY_NOTICE_MS) return time;
   const remaining = formatDuration(remainingMs);
-  return html`${format(ms)} <span class="expires-soon">in ${remaining}</span>`;
+  return html`${time} <span class="expires-soon">in ${remaining}</span>`;
 }
 
 /**

@@ -6,7 +6,7 @@ import { html } from "./vendor/preact-htm.js";
 import { requestSince, useResource } from "./api.js";
 import { nowMs } from "./clock.js";
 import { Expiry } from "./components.js";
-import { formatDate } from "./format.js";
+import { formatDateTime } from "./format.js";
 import { useRefreshKey } from "./live.js";
 
 const ORDERS_PATH = "/v1/history/event/freeze_ordered";
@@ -103,32 +103,32 @@ export function useFreezeEnds(transactions) {
 }
 
 /**
- * The words for a result of `endOf`, such as "lifted on 3 Jan 2027 by a later order". If they name a
+ * The words for a result of `endOf`, such as "lifted on 3 Jan 2027, 14:05:09 by a later order". If they name a
  * later order, they end with today's state of the account. They have no final full stop.
  */
-export function FreezeEnd({ end, format = formatDate }) {
+export function FreezeEnd({ end }) {
   if (!end) return "not known yet";
   const { outcome, timeMs, later } = end;
-  if (outcome === "running") return html`in force until <${Expiry} ms=${timeMs} format=${format} />`;
-  const words = `${outcome} on ${format(timeMs)}`;
+  if (outcome === "running") return html`in force until <${Expiry} ms=${timeMs} />`;
+  const words = `${outcome} on ${formatDateTime(timeMs)}`;
   if (!later) return words;
   const cause = later.event.type === "freeze_ordered" ? "a later order" : "a change of the network";
   const link = html`<a href="tx/${later.transaction.id}">${cause}</a>`;
-  const today = describeToday(end.latest, format);
+  const today = describeToday(end.latest);
   if (outcome === "expired") return html`${words}; frozen again by ${link}. ${today}`;
-  return html`${words} by ${link}, ${describeChangeOfTerm(end, format)}. ${today}`;
+  return html`${words} by ${link}, ${describeChangeOfTerm(end)}. ${today}`;
 }
 
-function describeToday(latest, format) {
+function describeToday(latest) {
   if (!latest) return "Today the account is not frozen";
-  const time = format(latest.timeMs);
+  const time = formatDateTime(latest.timeMs);
   if (latest.outcome === "running") return `Today the account is frozen until ${time}`;
   return `Today the account is not frozen, because its last freeze ${latest.outcome === "lifted" ? "was lifted" : "expired"} on ${time}`;
 }
 
-function describeChangeOfTerm({ outcome, untilMs, newUntilMs }, format) {
-  if (outcome === "lifted") return `before the end of its term on ${format(untilMs)}`;
-  if (newUntilMs === untilMs) return `which kept the end of its term, ${format(untilMs)}`;
+function describeChangeOfTerm({ outcome, untilMs, newUntilMs }) {
+  if (outcome === "lifted") return `before the end of its term on ${formatDateTime(untilMs)}`;
+  if (newUntilMs === untilMs) return `which kept the end of its term, ${formatDateTime(untilMs)}`;
   const verb = newUntilMs > untilMs ? "extended" : "shortened";
-  return `which ${verb} its term from ${format(untilMs)} to ${format(newUntilMs)}`;
+  return `which ${verb} its term from ${formatDateTime(untilMs)} to ${formatDateTime(newUntilMs)}`;
 }

@@ -3,7 +3,6 @@ import { html } from "./vendor/preact-htm.js";
 import { request, requestEach, useResource } from "./api.js";
 import { nowMs } from "./clock.js";
 import { Account, STILL_LOCKED } from "./components.js";
-import { formatDateTime } from "./format.js";
 import { FreezeEnd, isFreeze, useFreezeEnds } from "./freezes.js";
 import { useRefreshKey } from "./live.js";
 import { EndTime } from "./settlement-end.js";
@@ -30,7 +29,7 @@ export function OrderOutcomes({ transaction }) {
     if (!end) return html`<p class="lead">Looking for later orders, which may have ended this freeze…</p>`;
     const verb = { running: "is", lifted: "was", replaced: "was" }[end.outcome];
     return html`<p class="lead">
-      <b>This freeze of ${account(event.account)} ${verb} <${FreezeEnd} end=${end} format=${formatDateTime} />.</b>
+      <b>This freeze of ${account(event.account)} ${verb} <${FreezeEnd} end=${end} />.</b>
     </p>`;
   }
   function renderHold({ settlement }, index) {

@@ -7,7 +7,7 @@
 // from the ids in an event, never from an address, which can later belong to another organisation.
 import { html, useErrorBoundary } from "./vendor/preact-htm.js";
 import { Account, Amount, AssetLink, EncumbranceHolder, Organisations, Quote } from "./components.js";
-import { formatClass, formatCount, formatDate, isNever, isTitle } from "./format.js";
+import { formatClass, formatCount, formatDateTime, isNever, isTitle } from "./format.js";
 import { isLiftForReplacement, nextOrderOf } from "./freezes.js";
 
 /** A history has at most this many sentences per transaction, unless it is that of a title. */
@@ -60,7 +60,7 @@ function amount({ amount: minorUnits, asset }) {
 
 /** The parts that say when an effect ends. There are none if it never does, or has no duration. */
 function until(ms, words = "until") {
-  return ms && !isNever(ms) ? [`${words} ${formatDate(ms)}`] : [];
+  return ms && !isNever(ms) ? [`${words} ${formatDateTime(ms)}`] : [];
 }
 
 /** Join the phrases that `describe` returns for the transfers of a settlement: "a, b and c". */

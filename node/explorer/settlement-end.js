@@ -8,9 +8,9 @@ export function findEndMs(id, transactions) {
   return transactions.find(({ events }) => events.some(isEnd))?.time_ms;
 }
 
-/** The words " on 3 Jan 2027" for a settlement that has ended, or nothing if that block is pruned. */
-export function EndTime({ id, format = formatDateTime }) {
+/** The words " on 3 Jan 2027, 14:05:09" for an ended settlement, or nothing if that block is pruned. */
+export function EndTime({ id }) {
   const { data } = useResource(`/v1/history/settlement/${id}?limit=1`);
   const endMs = findEndMs(id, data?.items ?? []);
-  return endMs ? ` on ${format(endMs)}` : null;
+  return endMs ? ` on ${formatDateTime(endMs)}` : null;
 }

@@ -11,7 +11,7 @@ const [alice, bob, dave] = await Promise.all(["alice", "bob", "dave"].map(keyOf)
 const page = await openPage(url, { timezoneId: "Asia/Kuala_Lumpur" });
 const DOCUMENT = `--document ${"ab".repeat(32)}`;
 const JOINTLY = "--from gov-1-admin --from gov-2-admin --second gov-2-admin";
-const DATE = "\\d+ \\w+ \\d{4}";
+const TIME = String.raw`\d+ \w+ \d{4}, \d\d:\d\d:\d\d`;
 
 /** Send one operation, and return the transaction's `id` with the fields of its first event. */
 async function send(commandLine) {
@@ -30,12 +30,12 @@ test("a caveat on one owner's shares says whose they are", async () => {
   await send(`register_title --from gov-2-admin --register gov-2/LAND --reference LOT-1 ${DOCUMENT} --owners alice\t1,bob\t1`);
   const caveat = "enter_caveat --from gov-2-admin --title gov-2/LAND:LOT-1 --holder carol";
   const { id } = await send(`${caveat} ${DOCUMENT} --owner dave --until 300d`);
-  await read(`tx/${id}`, `entered a caveat on the shares of dave in the title .* in favour of carol until ${DATE}`);
+  await read(`tx/${id}`, `entered a caveat on the shares of dave in the title .* in favour of carol until ${TIME}`);
   const text = await read("asset/gov-2/LAND:LOT-1", "A transfer of the shares of dave needs the signature of carol");
   assert.match(text, /Sale of an owner's shares restricted by a caveat/);
 
   const whole = await send(`${caveat} --document ${"cd".repeat(32)} --until 100d`);
-  const [end] = (await read(`tx/${whole.id}`, "entered a caveat on the title")).match(`until ${DATE}`);
+  const [end] = (await read(`tx/${whole.id}`, "entered a caveat on the title")).match(`until ${TIME}`);
   await read("asset/gov-2/LAND:LOT-1", `Sale restricted by a caveat ${end}`);
 });
 
@@ -47,7 +47,7 @@ test("a freeze, an attestation and a licence name their end, and a revoked licen
     [`grant_licence ${licence} --scope Coupons`]: "granted a licence .* until",
   };
   for (const [act, sentence] of Object.entries(acts))
-    await read(`tx/${(await send(`${act} --until 9d`)).id}`, `${sentence} ${DATE}`);
+    await read(`tx/${(await send(`${act} --until 9d`)).id}`, `${sentence} ${TIME}`);
   await send(`revoke_licence ${licence}`);
   assert.doesNotMatch(await read("organisations", "Coupons.*\\(ended\\)"), /expired/);
 });

@@ -9,7 +9,7 @@ after(closeBrowser);
 const { url, client, mbi, keyOf } = startLocalnet(after);
 const DOCUMENT = `--document ${"d0".repeat(32)}`;
 const AGENCIES = "--from gov-1-admin --from gov-2-admin";
-const DATE = String.raw`\d+ \w+ \d{4}`;
+const TIME = String.raw`\d+ \w+ \d{4}, \d\d:\d\d:\d\d`;
 const run = (line) => JSON.parse(mbi("--json", ...line.split(" ")));
 const send = (line) => run(`tx op ${line} --yes --wait`).id;
 const order = (account, basis, until) =>
@@ -38,10 +38,10 @@ test("a shortened freeze is shown as a freeze until the new date", async () => {
   run(`tx build ${order("dave", "Lift", 0)} --out shorten.json`);
   run(`tx build ${order("dave", "Short", "30d")} --add-to shorten.json`);
   const { id } = run(`tx submit shorten.json ${AGENCIES} --yes --wait`);
-  await assertStatus("Long", `replaced on ${DATE} by a later order, which shortened its term from ${DATE} to ${DATE}`, id);
+  await assertStatus("Long", `replaced on ${TIME} by a later order, which shortened its term from ${TIME} to ${TIME}`, id);
   assert.match(await page.locator("tbody tr").first().innerText(), /Account frozen\s+“Short”\s+in force until/);
   await read(`tx/${id}`, /This freeze of dave is in force until/);
-  assert.match(await page.locator("h1").innerText(), new RegExp(`froze the account of dave until ${DATE}, in place of an earlier freeze$`));
+  assert.match(await page.locator("h1").innerText(), new RegExp(`froze the account of dave until ${TIME}, in place of an earlier freeze$`));
   const history = await read(`account/${(await keyOf("dave")).address}?asset=transactions`, /in place of/);
   assert.doesNotMatch(history, /lifted/);
 });
@@ -54,16 +54,16 @@ test("a lifted freeze stays lifted when a later one has the same expiry", async 
   await waitForText(page, /This freeze of bob was lifted on/);
   await assertAccessible(page);
   freeze("bob", "Again", until);
-  await assertStatus("First", `lifted on ${DATE}`, lift);
+  await assertStatus("First", `lifted on ${TIME}`, lift);
   await assertStatus("Again", "in force until");
 });
 
 test("an extended freeze is replaced, and one that runs out has expired", async () => {
-  await assertStatus("Again", `replaced on ${DATE} by a later order, which extended its term from`, freeze("bob", "Extended", "90d"));
+  await assertStatus("Again", `replaced on ${TIME} by a later order, which extended its term from`, freeze("bob", "Extended", "90d"));
   freeze("carol", "Brief", "1d");
   mbi("localnet", "advance", "2d");
-  await assertStatus("Brief", `expired on ${DATE}$`);
-  await assertStatus("Brief", `expired on ${DATE}`, freeze("carol", "Renewed", "9d"));
+  await assertStatus("Brief", `expired on ${TIME}$`);
+  await assertStatus("Brief", `expired on ${TIME}`, freeze("carol", "Renewed", "9d"));
   await assertAccessible(page);
 });
 
@@ -72,7 +72,7 @@ test("every page about a freeze ends with the state of the account today", async
   run(`tx build ${order("dave", "Reduce", 0)} --out reduce.json`);
   run(`tx build ${order("dave", "Days", "10d")} --add-to reduce.json`);
   const shortening = run(`tx submit reduce.json ${AGENCIES} --yes --wait`).id;
-  const [end] = (await read(`tx/${shortening}`, /is in force until/)).match(`until ${DATE}`);
+  const [end] = (await read(`tx/${shortening}`, /is in force until/)).match(`until ${TIME}`);
   await read(`tx/${orders[0]}`, new RegExp(`extended its term .* Today the account is frozen ${end}`));
   await assertStatus("Reduce", "frozen again at once");
 
@@ -100,7 +100,7 @@ test("a change of the network lifts the freeze of a new admin, if it gives power
   freeze("alice", "Released", 0);
   await waitForText(page, /No charges or caveats/);
   await read(`tx/${lifting}`, /was lifted/);
-  await assertStatus("Renewed", `lifted on ${DATE} by a change of the network`, await appoint("carol", "gov-2"));
+  await assertStatus("Renewed", `lifted on ${TIME} by a change of the network`, await appoint("carol", "gov-2"));
 });
 
 test("the page of a hold says when it was lifted", async () => {
@@ -109,9 +109,9 @@ test("the page of a hold says when it was lifted", async () => {
   await read(`tx/${id}`, /This hold on assets of alice is in force/);
   const { events } = await client.request(`/v1/transactions/${id}`);
   send(`cancel_settlement --from gov-1-admin --settlement ${events[0].settlement}`);
-  await waitForText(page, new RegExp(`This hold on assets of alice was lifted on ${DATE}`));
-  await read("orders", new RegExp(`“Hold”\\s*lifted on ${DATE}`));
-  await read(`settlement/${events[0].settlement}`, new RegExp(`Ended\\s*${DATE}`));
+  await waitForText(page, new RegExp(`This hold on assets of alice was lifted on ${TIME}`));
+  await read("orders", new RegExp(`“Hold”\\s*lifted on ${TIME}`));
+  await read(`settlement/${events[0].settlement}`, new RegExp(`Ended\\s*${TIME}`));
 });
 
 test("an organisation's name comes with its id where it vouches for something", async () => {

@@ -106,7 +106,7 @@ function describeOrder(order, transaction, endOf) {
     return {
       href: `settlement/${settlement}`,
       summary: html`<span>Hold of ${inAsset(amount)}${shortfall}</span>`,
-      status: outcome ? html`<span>${outcome}<${EndTime} id=${settlement} format=${formatDate} /></span>` : deadline,
+      status: outcome ? html`<span>${outcome}<${EndTime} id=${settlement} /></span>` : deadline,
     };
   }
   const href = `tx/${id}`;
