@@ -16,6 +16,7 @@ from msgspec import Struct
 from mbi.bench.latency_target import describe_target
 from mbi.bench.result import format_number
 from mbi.bench.saved import Outcome, SavedRun, SavedTarget, load_runs
+from mbi.bench.verdict import verdict_words
 from mbi.errors import UsageError
 from mbi.plurals import counted
 
@@ -110,7 +111,8 @@ class Comparison(Struct):
             for folder, outcome in row.runs.items():
                 reason = f" ({outcome.reason})" if outcome.reason else ""
                 line = (
-                    f"{folder}: finished {outcome.finished}, verdict {outcome.verdict}{reason}, "
+                    f"{folder}: finished {outcome.finished}, "
+                    f"verdict {verdict_words(outcome.verdict)}{reason}, "
                     f"integrity checks {outcome.integrity}"
                 )
                 if target := outcome.latency_target:
@@ -200,7 +202,7 @@ def _mark_oddities(runs: Sequence[SavedRun]) -> Iterator[str]:
     for run in runs:
         if run.outcome.verdict != "passed":
             note = "" if run.figures else " (its figures are withheld)"
-            oddities[f"verdict {run.outcome.verdict}{note}"] += 1
+            oddities[f"verdict {verdict_words(run.outcome.verdict)}{note}"] += 1
         # One of the warnings may say that a validator was down.
         oddities.update(f'warning "{warning}"' for warning in run.warnings)
     for text, count in oddities.items():

@@ -18,7 +18,7 @@ import asyncio
 import math
 import time
 from collections import deque
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Collection, Coroutine, Iterable
 from contextlib import closing, suppress
 from datetime import UTC, datetime
 from http import HTTPStatus
@@ -139,12 +139,23 @@ class Generator:
         load: The signed transactions.
         stage: The load to send.
         first_height: The first block that can contain transactions of this stage.
+        silent_nodes: The nodes that did not respond at the end of the previous stage. They get no
+            load until they respond again, so that not every stage waits for them.
     """
 
     def __init__(
-        self, target: Target, plan: Plan, load: Load, stage: Stage, first_height: int
+        self,
+        target: Target,
+        plan: Plan,
+        load: Load,
+        stage: Stage,
+        first_height: int,
+        *,
+        silent_nodes: Collection[NodeUrl] = (),
     ) -> None:
-        self.recording = Recording(stage, round_trips_s=target.round_trips_s)
+        self.recording = Recording(
+            stage, round_trips_s=target.round_trips_s, silent_nodes=set(silent_nodes)
+        )
         self._target = target
         self._plan = plan
         self._load = load
@@ -159,8 +170,9 @@ class Generator:
         self._has_room = asyncio.Event()
         """Set when the number of transactions in flight may have fallen, and when the load ends."""
         self._connections: dict[NodeUrl, list[HttpConnection]] = {url: [] for url in target.urls}
-        self._unavailable: set[NodeUrl] = set()
-        self._reader = BlockReader(target.urls, first_height, self._record_block)
+        self._unavailable: set[NodeUrl] = set(silent_nodes)
+        responding_first = sorted(target.urls, key=lambda url: url in silent_nodes)
+        self._reader = BlockReader(responding_first, first_height, self._record_block)
         self._provable: deque[tuple[bytes, int]] = deque(maxlen=PROOF_AGE_BLOCKS)
         """The id and the height of one transaction from each recent block."""
         self._started_s = time.monotonic()
@@ -185,7 +197,8 @@ class Generator:
         Raises:
             Unreachable: No node responds any more. The recording is valid up to that time.
         """
-        usage_before = await sample_usage(self._target)
+        silent_nodes = self.recording.silent_nodes
+        usage_before = await sample_usage(self._target, silent_nodes)
         self._started_s = time.monotonic()
         self._last_tick_wall_s = time.time()
         self.recording.started = datetime.fromtimestamp(self._last_tick_wall_s, UTC)
@@ -205,7 +218,7 @@ class Generator:
                 self._close_connections(url)
             self._record_unsent()
             self.recording.reader_lag_s = percentiles(self._reader.lags_s)["p90"] or 0.0
-            self.recording.usage = (usage_before, await sample_usage(self._target))
+            self.recording.usage = (usage_before, await sample_usage(self._target, silent_nodes))
 
     def _end_load_at(self, time_s: float) -> None:
         self.recording.load_s = min(self.recording.load_s, time_s)
@@ -443,22 +456,32 @@ class Generator:
 
     async def _check_health_forever(self, url: NodeUrl) -> None:
         """Keep the load away from a node while it is down or hangs."""
-        was_responding = True
+        silent_nodes = self.recording.silent_nodes
         with closing(HttpConnection(url, HEALTH_TIMEOUT_S)) as connection:
             while True:
                 await asyncio.sleep(HEALTH_INTERVAL_S)
                 is_responding = await self._read_status(url, connection)
+                was_responding = url not in silent_nodes
                 if is_responding:
+                    silent_nodes.discard(url)
                     self._unavailable.discard(url)
                     self._last_response_s = self.elapsed_s
                 else:
+                    silent_nodes.add(url)
                     self._unavailable.add(url)
+                    self._record_held_by(url)
                     self._abandon(url)
                 if is_responding != was_responding:
                     change = "responds again" if is_responding else "stopped responding"
                     event = f"{self._target.node_name(url)} {change}"
                     self.recording.events.append((self.elapsed_s, event))
-                was_responding = is_responding
+
+    def _record_held_by(self, url: NodeUrl) -> None:
+        """Record which transactions in flight were sent to a node that does not respond."""
+        name = self._target.node_name(url)
+        for number, submission in self._in_flight.items():
+            if submission.url == url:
+                self.recording.sent_to_silent_node.setdefault(number, name)
 
     async def _read_status(self, url: NodeUrl, connection: HttpConnection) -> bool:
         """Return whether a node responds. A rate limit is a response, but an error page is not."""
@@ -558,6 +581,8 @@ class Generator:
         """Return the most pending transactions on any node, or ``default`` if none responds."""
         sizes = []
         for url in self._target.urls:
+            if url in self.recording.silent_nodes:
+                continue
             with closing(HttpConnection(url, HEALTH_TIMEOUT_S)) as connection:
                 size = await _read_mempool_size(connection)
                 if size is not None:

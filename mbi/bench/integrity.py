@@ -10,7 +10,9 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from queue import SimpleQueue
 from threading import Thread
 from typing import Any, Final, NamedTuple
@@ -20,7 +22,6 @@ import msgspec
 from ledger.values import format_address
 from mbi.bench.reader import BlockIds, decode_block_ids
 from mbi.bench.run import Benchmark
-from mbi.bench.target import connect
 from mbi.errors import MbiError, Unreachable
 from mbi.sdk.client import Client
 from mbi.sdk.urls import NodeUrl
@@ -30,6 +31,10 @@ CATCH_UP_TIMEOUT_S: Final = 60.0
 POLL_INTERVAL_S: Final = 0.1
 STATUS_ATTEMPTS: Final = 3
 """A node counts as down after this many failed requests for its status."""
+STATUS_TIMEOUT_S: Final = 2.0
+"""Longest wait for the first of these requests. The user is told about any longer wait."""
+SILENCE_S_MAX: Final = 10.0
+"""Longest wait for the other requests together."""
 THREADS: Final = 32
 """Number of concurrent requests for blocks or balances: half of what a node allows a client."""
 
@@ -76,15 +81,19 @@ def check_integrity(benchmark: Benchmark) -> Integrity:
         if recording.left_in_mempool:
             result.unfinished.append(f"{recording.left_in_mempool} transactions were still pending")
     try:
-        heights = {url: _read_height(url) for url in benchmark.target.urls}
+        urls = benchmark.target.urls
+        heights = dict(
+            zip(urls, _read_concurrently(partial(_read_height, benchmark), urls), strict=True)
+        )
         last_height = max(height or 0 for height in heights.values())
         chains = {}
         for url, height in heights.items():
             try:
-                _wait_for_height(url, height, last_height)
+                _wait_for_height(benchmark, url, height, last_height)
                 chains[url] = _read_blocks(url, benchmark.first_height, last_height)
             except (MbiError, msgspec.DecodeError) as error:
-                result.unfinished.append(f"the blocks of {url} were not checked: {error}")
+                name = benchmark.target.node_name(url)
+                result.unfinished.append(f"the blocks of {name} were not checked: {error}")
         if chains:
             _check_chains(benchmark, result, chains, last_height)
     except MbiError as error:
@@ -92,26 +101,48 @@ def check_integrity(benchmark: Benchmark) -> Integrity:
     return result
 
 
-def _read_height(url: NodeUrl) -> int | None:
+def _read_height(benchmark: Benchmark, url: NodeUrl) -> int | None:
     """Return a node's height, or None if it is down."""
-    for _ in range(STATUS_ATTEMPTS):
-        try:
-            return int(connect(url).get("/v1/status")["height"])
-        except MbiError:
-            time.sleep(POLL_INTERVAL_S)
+    with suppress(MbiError):
+        return _request_height(url, STATUS_TIMEOUT_S)
+    name = benchmark.target.node_name(url)
+    benchmark.progress.note(f"waiting up to {SILENCE_S_MAX:g} s for {name}, which does not respond")
+    deadline = time.monotonic() + SILENCE_S_MAX
+    for _ in range(STATUS_ATTEMPTS - 1):
+        time.sleep(POLL_INTERVAL_S)
+        remaining_s = deadline - time.monotonic()
+        if remaining_s <= 0:
+            break
+        with suppress(MbiError):
+            return _request_height(url, remaining_s)
     return None
 
 
-def _wait_for_height(url: NodeUrl, height: int | None, target_height: int) -> None:
+def _request_height(url: NodeUrl, timeout_s: float) -> int:
+    with Client(url.base, headers=url.headers, retry=False, timeout=timeout_s) as client:
+        return int(client.get("/v1/status")["height"])
+
+
+def _wait_for_height(
+    benchmark: Benchmark, url: NodeUrl, height: int | None, target_height: int
+) -> None:
     """Wait until a node catches up from its last known ``height``, or raise Unreachable."""
+    announce_at: float | None = time.monotonic() + STATUS_TIMEOUT_S
     deadline = time.monotonic() + CATCH_UP_TIMEOUT_S
     while height is not None and height < target_height:
         if time.monotonic() > deadline:
             raise Unreachable(
                 f"its height is {height} instead of {target_height} after {CATCH_UP_TIMEOUT_S:g} s"
             )
+        if announce_at is not None and time.monotonic() > announce_at:
+            name = benchmark.target.node_name(url)
+            benchmark.progress.note(
+                f"waiting up to {CATCH_UP_TIMEOUT_S:g} s for {name} to catch up from block "
+                f"{height} to {target_height}"
+            )
+            announce_at = None
         time.sleep(POLL_INTERVAL_S)
-        height = _read_height(url)
+        height = _read_height(benchmark, url)
     if height is None:
         raise Unreachable("the node does not respond")
 

@@ -25,6 +25,7 @@ from typing import Any, Final
 
 from mbi.bench.load import CONNECTIONS_PER_NODE, Stage
 from mbi.bench.usage import Usage
+from mbi.sdk.urls import NodeUrl
 
 WARM_UP_S_MAX: Final = 5
 REJECTED_SHARE_MAX: Final = 0.01
@@ -85,6 +86,10 @@ class Recording:
     """Error code of each transaction that certainly was not admitted."""
     request_errors: Counter[str] = field(default_factory=Counter)
     """Number of submission requests that no node responded to, by cause."""
+    silent_nodes: set[NodeUrl] = field(default_factory=set)
+    """The nodes that did not respond to their latest health check."""
+    sent_to_silent_node: dict[int, str] = field(default_factory=dict)
+    """The name of the node that held a transaction when that node failed a health check."""
     read_latencies_ms: dict[str, list[float]] = field(default_factory=lambda: defaultdict(list))
     """Response time of each successful read request, by kind of read."""
     read_errors: Counter[str] = field(default_factory=Counter)
@@ -208,12 +213,11 @@ class Recording:
     def window_s(self) -> tuple[float, float]:
         """The *measurement window*: the load without its warm-up.
 
-        The warm-up is a fifth of the load's duration, rounded down to whole seconds, and at most
-        5 s. A probe lasts for only a few blocks, so it is measured until its last success instead.
+        A probe lasts for only a few blocks, so it is measured until its last success instead.
         """
         if self.stage.is_probe:
             return 0.0, math.nextafter(self.busy_s, math.inf)  # A period excludes its end.
-        return min(self.load_s // 5, WARM_UP_S_MAX), self.load_s
+        return warm_up_s(self.load_s), self.load_s
 
     @property
     def has_kept_up_with_rate(self) -> bool:
@@ -310,6 +314,11 @@ class Recording:
             "failed": len(self.failed.keys() & due),
             "rejected": len(self.rejected.keys() & due),
         }
+
+
+def warm_up_s(load_s: float) -> float:
+    """Return the length of a load's warm-up: a fifth of it in whole seconds, and at most 5 s."""
+    return min(load_s // 5, WARM_UP_S_MAX)
 
 
 def per_second(count: int, length_s: float) -> float:

@@ -51,7 +51,7 @@ class Benchmark:
         self.target = target
         self.plan = plan
         self._funder = target.client.account(funder)
-        self._progress = progress
+        self.progress = progress
         self._keys = [Key.generate() for _ in range(plan.accounts)]
         # Accounts that were registered together are adjacent in the state tree. Using them in that
         # order would make the tree unrealistically cheap to update.
@@ -95,7 +95,7 @@ class Benchmark:
         if not self.target.is_temporary:
             line += f" with a total of {total:,f} {self.target.asset} from the funder"
             line += ", which is not returned"
-        self._progress.note(line)
+        self.progress.note(line)
         funding = fund_accounts(self.target, self._funder, self._keys, self.plan.initial_balance)
         self._run_with_progress("funding", funding)
         self.first_height = self._next_height()
@@ -107,7 +107,7 @@ class Benchmark:
             self.absent_validators = [item["name"] for item in validators if not item["voting"]]
         if self.plan.stage is None:
             duration = "about a minute" if self.plan.p99_s is None else "one to three minutes"
-            self._progress.note(f"searching for the capacity, which takes {duration}")
+            self.progress.note(f"searching for the capacity, which takes {duration}")
             Search(self.plan, self._run_and_show_stage).run()
         elif self.plan.stage.concurrency is not None:
             run_closed_loop(self.plan.stage, self._run_and_show_stage)
@@ -125,14 +125,17 @@ class Benchmark:
             line += f", {lateness.late / max(1, lateness.total):.1%} late"
         if recording.has_run_out and not stage.is_probe:
             line += f", but ran out of signed transactions after {recording.load_s:.1f} s"
-        self._progress.note(line)
+        self.progress.note(line)
         return recording
 
     def _run_stage(self, stage: Stage) -> Recording:
         if not stage.is_probe:
-            self._progress.note(f"measuring for {stage.duration_s} s with {_describe(stage)}")
+            self.progress.note(f"measuring for {stage.duration_s} s with {_describe(stage)}")
         self._run_with_progress("signing transactions", self.load.sign(stage))
-        generator = Generator(self.target, self.plan, self.load, stage, self._next_height())
+        silent_nodes = self.recordings[-1].silent_nodes if self.recordings else set()
+        generator = Generator(
+            self.target, self.plan, self.load, stage, self._next_height(), silent_nodes=silent_nodes
+        )
         recording = generator.recording
         self.recordings.append(recording)
         shown_events = 0
@@ -141,15 +144,16 @@ class Benchmark:
             """Update the display, and return whether the stage should continue."""
             nonlocal shown_events
             for _, event in recording.events[shown_events:]:
-                self._progress.note(event)
+                self.progress.note(event)
                 shown_events += 1
             elapsed_s = generator.elapsed_s
             activity = f"{elapsed_s:.0f} s: {len(recording.succeeded_s):,} succeeded"
             if errors := len(recording.failed) + len(recording.rejected):
                 activity += f", {errors:,} failed or rejected"
             if elapsed_s > recording.load_s + LATENCY_LIMIT_S:
-                activity += ", waiting for the backlog"
-            self._progress.update(activity, min(1.0, elapsed_s / stage.duration_s))
+                awaited = len(recording.due_s) - len(recording.succeeded_s) - errors
+                activity += f", waiting for {awaited:,} more"
+            self.progress.update(activity, min(1.0, elapsed_s / stage.duration_s))
             return not self.is_interrupted
 
         gc.freeze()  # Keep the garbage collector from scanning the load during the measurement.
@@ -170,7 +174,7 @@ class Benchmark:
         """Run a generator that yields its completed fraction, checking for Ctrl-C at each step."""
         for fraction in work:
             self._raise_if_interrupted()
-            self._progress.update(activity, fraction)
+            self.progress.update(activity, fraction)
         self._raise_if_interrupted()
 
     def _raise_if_interrupted(self) -> None:

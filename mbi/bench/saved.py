@@ -7,8 +7,9 @@ from typing import Annotated, Any, Final, NamedTuple
 import msgspec
 
 from ledger.errors import TooLarge
-from mbi.bench.latency_target import TargetOutcome
-from mbi.bench.result import PARTIAL_VERDICTS, RESULT_FILE, RESULT_FORMAT_VERSION
+from mbi.bench.latency_target import TOO_FEW, TRANSACTIONS_MIN, TargetOutcome
+from mbi.bench.result import RESULT_FILE, RESULT_FORMAT_VERSION
+from mbi.bench.verdict import PARTIAL_VERDICTS, TARGET_VERDICTS
 from mbi.errors import UsageError
 from mbi.plurals import counted
 from storage.files import is_directory, list_directory, path_exists, read_file
@@ -25,6 +26,8 @@ class SavedTarget(msgspec.Struct):
     p99_s: Annotated[float, msgspec.Meta(gt=0, le=1e9)]
     outcome: TargetOutcome
     reason: str
+    transactions: int
+    """How many transactions counted."""
 
 
 class Outcome(msgspec.Struct):
@@ -129,16 +132,10 @@ def _parse_run(result: dict[str, Any]) -> SavedRun:
     # The nodes of a local network have names. All others are known only by their URLs.
     names = [str(node["name"]) for node in result["nodes"]]
     is_one_machine = bool(names) and not any("://" in name for name in names)
-    # The results of 0.5.0 and earlier lack this field.
-    target = msgspec.convert(result.get("latency_target"), SavedTarget | None)
+    outcome = _read_outcome(result, is_violated=is_violated)
+    target = outcome.latency_target
     return SavedRun(
-        outcome=Outcome(
-            finished=str(result["finished"]),
-            verdict="violated" if is_violated else str(result["verdict"]),
-            reason=msgspec.convert(result["reason"], str | None),
-            integrity=str(result["integrity"]["verdict"]),
-            latency_target=target,
-        ),
+        outcome=outcome,
         warnings=msgspec.convert(result["warnings"], list[str]),
         settings={
             **_describe_options(parameters),
@@ -151,6 +148,26 @@ def _parse_run(result: dict[str, Any]) -> SavedRun:
         is_one_machine=is_one_machine,
         figures={} if is_violated else msgspec.convert(figures, _Figures),
         withheld=list(figures) if is_violated else withheld,
+    )
+
+
+def _read_outcome(result: dict[str, Any], *, is_violated: bool) -> Outcome:
+    verdict = "violated" if is_violated else str(result["verdict"])
+    reason = msgspec.convert(result["reason"], str | None)
+    # The results of 0.5.0 and earlier lack this field.
+    target = msgspec.convert(result.get("latency_target"), SavedTarget | None)
+    # Release 0.6.0 called a target met with any number of transactions.
+    if target and target.outcome == "met" and target.transactions < TRANSACTIONS_MIN:
+        target.outcome = "unknown"
+        target.reason += f", but {TOO_FEW}"
+        if verdict == "passed":
+            verdict, reason = TARGET_VERDICTS["unknown"]
+    return Outcome(
+        finished=str(result["finished"]),
+        verdict=verdict,
+        reason=reason,
+        integrity=str(result["integrity"]["verdict"]),
+        latency_target=target,
     )
 
 

@@ -230,7 +230,9 @@ class Search:
 
     def _is_overloaded(self, recording: Recording) -> bool:
         if self._plan.p99_s is not None:
-            return not count_late(recording, self._plan.p99_s).meets_target
+            # A probe at a low load has too few transactions to meet the target, but must not miss.
+            lateness = count_late(recording, self._plan.p99_s)
+            return not lateness.total or lateness.outcome == "missed"
         return not recording.succeeded_s or bool(recording.describe_overload())
 
     def _add_probe(self, load: int, recording: Recording) -> Probe:

@@ -5,6 +5,7 @@ import os
 import re
 import sys
 import time
+from collections.abc import Container
 from contextlib import closing
 from typing import Final, NamedTuple
 
@@ -52,9 +53,13 @@ def usable_cores() -> list[int]:
     return list(range(os.cpu_count() or 1))
 
 
-async def sample_usage(target: Target) -> Usage:
-    """Read the counters of this machine and of all nodes."""
-    metrics = await asyncio.gather(*map(_read_metrics, target.urls))
+async def sample_usage(target: Target, silent_nodes: Container[NodeUrl]) -> Usage:
+    """Read the counters of this machine and of all nodes, without asking the ``silent_nodes``."""
+
+    async def read(url: NodeUrl) -> dict[bytes, bytes]:
+        return {} if url in silent_nodes else await _read_metrics(url)
+
+    metrics = await asyncio.gather(*map(read, target.urls))
     if target.nodes:  # Prefer the processes, because only Linux nodes export their CPU time.
         samples = list(map(_sample_process, target.nodes, metrics, strict=True))
     else:

@@ -10,7 +10,7 @@ from typing import Any, Final
 import click
 
 from mbi.bench.comparison import MEASURES, Comparison
-from mbi.bench.result import format_latency_target, format_number
+from mbi.bench.result import format_latency_target, format_number, format_verdict
 from mbi.cli.common.output import ERASE_LINE, Output
 
 BAR_CHARACTERS: Final = 24
@@ -81,14 +81,18 @@ def print_summary(output: Output, result: dict[str, Any], report_path: Path | No
     latency = (
         "withheld; see the warning" if counts["unsent"] else _latency_text(result["latency_ms"])
     )
+    warm_up_s, _ = result["measurement_window_s"]
     summary = {
-        "verdict": ": ".join(filter(None, (result["verdict"], result["reason"]))),
+        "verdict": format_verdict(result),
         "target": format_latency_target(result),
         throughput_label: throughput,
         "latency": latency,
         "latency at light load": light_latency_ms and _latency_text(light_latency_ms),
         "bottleneck": result["bottleneck"]["explanation"],
         "transactions": ", ".join(f"{total:,} {name}" for name, total in totals.items() if total),
+        "warm-up": f"the first {warm_up_s:g} s, whose successes count only in the line above"
+        if warm_up_s
+        else None,
     }
     # A run can also measure read requests of several kinds.
     for kind, read in result["reads"].items():

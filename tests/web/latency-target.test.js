@@ -17,7 +17,7 @@ function bench(...words) {
   assert.equal(status, 0, stderr);
 }
 
-const load = ["--rate", "20", "--duration", "2", "--accounts", "10", "--p99", "60"];
+const load = ["--rate", "50", "--duration", "2", "--accounts", "10", "--p99", "60"];
 bench("run", ...load, "--url", nodeUrl, "--key-dir", keyDirectory, "--report", "run");
 
 /** Runs in the page. Counts the pixels that a canvas has in the light theme's red. */
@@ -34,7 +34,7 @@ test("the report gives the outcome, and draws a target that is far above every l
   writeFileSync(join(cwd, "curve.html"), report.replace("const { parameters,", `${steps} $&`));
   const page = await openPage(urlOf("curve.html"), { colorScheme: "light" });
   const text = await page.locator("body").innerText();
-  assert.match(text, /Target: p99 within 60 s\s+met.*within 60 s was met: 0 of 40 transactions were late/s);
+  assert.match(text, /Target: p99 within 60 s\s+met.*within 60 s was met: 0 of 100 transactions were late/s);
   assert.equal(await page.getByRole("row", { name: "missed the target" }).count(), 1);
   for (const medium of ["screen", "paper"]) {
     const charts = page.locator(`.${medium}-only canvas`);

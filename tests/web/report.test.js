@@ -98,6 +98,27 @@ test("the latency chart shows every value between gaps, and no line across them"
   await report.close();
 });
 
+test("the report shades the warm-up, says that it is not counted, and gives the verdict in words", async () => {
+  const report = await openChanged(`result.verdict = "target_missed";
+    result.measurement_window_s = [2, 10];
+    result.time_series = Array(10).fill(result.time_series[0]);`);
+  await report.emulateMedia({ colorScheme: "light" });
+  await report.reload();
+  const text = await report.locator("body").innerText();
+  assert.match(text, /Verdict\s+target missed.*first 2 s, which are shaded, are the warm-up\. It is not counted.*including the warm-up/s);
+  assert.doesNotMatch(text, /target_missed/);
+  for (const chart of await report.locator("canvas").all()) {
+    const share = await chart.evaluate((canvas) => {
+      const { data } = canvas.getContext("2d").getImageData(0, 0, canvas.width, canvas.height);
+      const shaded = data.filter((red, at) => at % 4 === 0 && red === 0xe4 && data[at + 1] === 0xe7);
+      return shaded.length / (canvas.width * canvas.height);
+    });
+    assert.ok(share > 0.02 && share < 0.2, `${share} of the chart is grey`);
+  }
+  assert.deepEqual(pageErrors, []);
+  await report.close();
+});
+
 test("the report says when a run is too short for charts", async () => {
   const report = await openChanged("result.time_series.length = 1;");
   assert.match(await report.locator("main").innerText(), /too short for charts/);

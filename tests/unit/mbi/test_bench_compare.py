@@ -139,7 +139,7 @@ def test_row_with_an_unusual_run_is_marked(changes: Any, mark: str) -> None:
 def test_comparison_shows_each_target_and_how_many_runs_met_it() -> None:
     for number, outcome in enumerate(("met", "met", "missed", "unknown")):
         target = {"p99_s": 1.5, "outcome": outcome, "reason": f"<{number} were late>"}
-        save(f"new/{number}", latency_target=target)
+        save(f"new/{number}", latency_target=target | {"transactions": 100})
     rows = rows_of(f"new {RELEASED}")
     assert rows["new"]["differences"] == ["target of p99 within 1.5 s"]
     assert rows["new"]["runs"]["new/2"]["latency_target"]["outcome"] == "missed"
@@ -148,6 +148,19 @@ def test_comparison_shows_each_target_and_how_many_runs_met_it() -> None:
             "new: p99 within 1.5 s was met in 2 of 4 runs, and could not be verified in 1" in text
         )
         assert "p99 within 1.5 s was missed: <2 were late>" in text
+
+
+def test_target_that_an_earlier_release_called_met_needs_a_hundred_transactions() -> None:
+    target = {"p99_s": 1, "reason": "counts", "transactions": 99}
+    save("old/met", latency_target=target | {"outcome": "met"})
+    save("old/missed", verdict="target_missed", latency_target=target | {"outcome": "missed"})
+    runs = rows_of("old")["old"]["runs"].values()
+    assert [run["verdict"] for run in runs] == ["unverified", "target_missed"]
+    for text in table_and_page("old"):
+        assert "was met in 0 of 2 runs, and could not be verified in 1" in text
+        assert "counts, but it takes at least 100 to meet a target" in text
+        assert "verdict target missed" in text
+        assert "target_missed" not in text
 
 
 def test_comparison_says_whose_validators_shared_a_machine() -> None:

@@ -97,7 +97,7 @@ class Connection:
 
 
 @asynccontextmanager
-async def closed_loop(*nodes: Node) -> AsyncIterator[Recording]:
+async def closed_loop(*nodes: Node, silent: int = 0) -> AsyncIterator[Recording]:
     """Run a closed loop in the background, and wait until it has filled all its slots."""
     target = make_target(*(f"http://node-{index}" for index in range(len(nodes))))
     stage = Stage(duration_s=400, transactions=250, request_size=1, concurrency=IN_FLIGHT)
@@ -113,7 +113,9 @@ async def closed_loop(*nodes: Node) -> AsyncIterator[Recording]:
         for name in ("HEALTH_INTERVAL_S", "POLL_INTERVAL_S", "GOSSIP_S_MAX"):
             patch.setattr(f"mbi.bench.generator.{name}", 0.002)
         patch.setattr("mbi.bench.generator.OUTAGE_S_MAX", math.inf)
-        generator = Generator(target, SEARCH, load, stage, first_height=1)
+        generator = Generator(
+            target, SEARCH, load, stage, first_height=1, silent_nodes=target.urls[:silent]
+        )
         is_running = True
         running = asyncio.create_task(generator.run(lambda: is_running))
         try:
@@ -200,6 +202,29 @@ async def test_refused_transactions_are_sent_when_a_node_returns() -> None:
         node.is_down = False
         await until(lambda: len(node.mempool) == IN_FLIGHT)
         assert node.mempool.keys() == recording.sent_s.keys()
+
+
+async def test_transactions_that_a_silent_node_held_are_recorded() -> None:
+    hanging, healthy = Node(), Node()
+    hanging.holds_submissions = True
+    async with closed_loop(hanging, healthy) as recording:
+        await hanging.pass_checks()
+        held = recording.due_s.keys() - healthy.mempool.keys()
+        hanging.is_down = True
+        await until(lambda: len(healthy.mempool) == IN_FLIGHT)
+        assert held
+        assert recording.sent_to_silent_node == dict.fromkeys(held, "http://node-0")
+
+
+async def test_node_that_was_silent_in_the_previous_stage_is_not_waited_for_again() -> None:
+    hanging, healthy = Node(), Node()
+    hanging.holds_submissions = hanging.is_down = True
+    async with closed_loop(hanging, healthy, silent=1) as recording:
+        await hanging.pass_checks()
+        assert (len(healthy.mempool), recording.sent_to_silent_node) == (IN_FLIGHT, {})
+        hanging.is_down = False
+        await until(lambda: not recording.silent_nodes)
+        assert [event for _, event in recording.events] == ["http://node-0 responds again"]
 
 
 async def test_requests_leave_a_hanging_node_when_another_one_returns() -> None:
@@ -305,7 +330,7 @@ async def test_a_pause_of_the_generator_is_recorded_only_during_its_stage(
     clock = SimpleNamespace(monotonic=lambda: 0, time=lambda: 0)
     monkeypatch.setattr("mbi.bench.generator.time", clock)
 
-    async def sample_slowly(_target: object) -> None:
+    async def sample_slowly(*_arguments: object) -> None:
         advance(100, 100)
 
     def advance(monotonic_s: int, wall_s: int) -> None:

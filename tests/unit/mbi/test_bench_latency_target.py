@@ -8,13 +8,16 @@ from typing import Any, Final
 import pytest
 
 from mbi.bench.integrity import Integrity
+from mbi.bench.latency_target import count_late, count_measured
 from mbi.bench.load import Stage
 from mbi.bench.recording import Recording
 from mbi.bench.result import make_result, render_report
 from mbi.bench.usage import Usage
-from mbi.cli.bench import _decide_exit
+from mbi.bench.verdict import Judgement, judge
+from mbi.cli.bench import _validate_target_duration
 from mbi.cli.bench_output import print_summary
 from mbi.cli.common.output import Output
+from mbi.errors import UsageError
 from tests.unit.mbi.commands import mbi_error
 from tests.unit.mbi.fake_node import FakeNode, serving
 from tests.unit.mbi.test_bench import make_benchmark, usage_of
@@ -37,26 +40,31 @@ def recording_of(slow: range = range(0), lost: range = range(0), **changes: Any)
     return replace(Recording(FIXED_RATE, 5.0, due_s=due_s, succeeded_s=succeeded_s), **changes)
 
 
-def result_of(
+def judged(
     recording: Recording,
     integrity: Integrity | None = None,
     *,
     p99_s: float | None = 0.5,
     is_search: bool = False,
-) -> dict[str, Any]:
+) -> tuple[dict[str, Any], Judgement]:
     with serving(FakeNode()) as node:
         benchmark = make_benchmark(node.url)
     stage = None if is_search else recording.stage
     benchmark.plan = replace(benchmark.plan, stage=stage, p99_s=p99_s)
     benchmark.recordings = [recording]
     benchmark.is_interrupted = recording.is_interrupted
-    result = make_result(benchmark, integrity or Integrity(), "mbi")
-    return dict(json.loads(json.dumps(result)))
+    integrity = integrity or Integrity()
+    judgement = judge(benchmark, integrity)
+    return json.loads(json.dumps(make_result(benchmark, integrity, judgement, "mbi"))), judgement
+
+
+def result_of(recording: Recording, **options: Any) -> dict[str, Any]:
+    return judged(recording, **options)[0]
 
 
 def outcome_of(recording: Recording, integrity: Integrity | None = None) -> tuple[str, int]:
-    result = result_of(recording, integrity)
-    return result["latency_target"]["outcome"], _decide_exit(result)[0]
+    result, judgement = judged(recording, integrity)
+    return result["latency_target"]["outcome"], judgement.exit_code
 
 
 @pytest.mark.parametrize("stage", [FIXED_RATE, CLOSED_LOOP])
@@ -86,8 +94,8 @@ def test_transaction_without_a_success_is_late(recording: Recording) -> None:
     assert outcome_of(recording) == ("missed", 1)
     result = result_of(recording)
     assert "including 10 that did not succeed" in result["latency_target"]["reason"]
-    plain = result_of(recording, p99_s=None)
-    assert (plain["latency_target"], _decide_exit(plain)[0]) == (None, 0)
+    plain, judgement = judged(recording, p99_s=None)
+    assert (plain["latency_target"], judgement.exit_code) == (None, 0)
     assert result["verdict"] == plain["verdict"].replace("passed", "target_missed")
 
 
@@ -107,7 +115,7 @@ def test_delay_of_the_measurement_leaves_a_miss_unknown_but_not_a_success(
     missed = recording_of(slow=range(200, 300), **changes)
     assert outcome_of(missed) == outcome_of(missed, PENDING) == ("unknown", 4)
     assert result_of(missed)["verdict"] not in ("passed", "target_missed")
-    assert cause in _decide_exit(result_of(missed))[1]
+    assert cause in str(judged(missed)[1].exit_reason)
 
 
 def test_closed_loop_that_was_held_back_does_not_prove_the_target() -> None:
@@ -116,6 +124,49 @@ def test_closed_loop_that_was_held_back_does_not_prove_the_target() -> None:
 
 def test_run_without_a_transaction_after_the_warm_up_cannot_tell() -> None:
     assert outcome_of(recording_of(due_s={0: 0.0}, succeeded_s={0: 0.1})) == ("unknown", 4)
+
+
+@pytest.mark.parametrize(
+    ("counted", "slow", "expected"),
+    [(1, 0, ("unknown", 4)), (99, 0, ("unknown", 4)), (100, 1, ("met", 0)), (99, 1, ("missed", 1))],
+)
+def test_fewer_than_a_hundred_transactions_can_miss_the_target_but_not_meet_it(
+    counted: int, slow: int, expected: tuple[str, int]
+) -> None:
+    recording = recording_of(slow=range(100, 100 + slow), stage=CLOSED_LOOP)
+    for number in range(100 + counted, 500):
+        del recording.due_s[number], recording.succeeded_s[number]
+    assert outcome_of(recording) == expected
+    search = result_of(recording, is_search=True)
+    assert (search["capacity_per_s"] is not None) == (expected[0] == "met")
+
+
+def test_fixed_rate_that_is_too_short_is_refused_before_anything_starts() -> None:
+    error = mbi_error("bench run --rate 5 --p99 1")
+    assert "--rate 5 for 20 s sends only 80; use --duration 24," in error
+
+
+@pytest.mark.parametrize(("rate", "duration_s"), [(0.1, 1), (0.7, 20), (3, 30), (25, 5), (99, 1)])
+def test_advised_duration_is_enough_even_if_a_batch_straddles_the_warm_up(
+    rate: float, duration_s: int
+) -> None:
+    with pytest.raises(UsageError) as refusal:
+        _validate_target_duration(rate, duration_s, batch=100)
+    (advised,) = re.findall(r"--duration (\d+)", str(refusal.value))
+    stage = Stage.open_loop(rate, int(advised), batch=100)
+    due_s = {n: stage.due_s(n - n % stage.request_size) for n in range(stage.transactions)}
+    recording = Recording(stage, stage.duration_s, due_s=due_s, succeeded_s=due_s)
+    lateness = count_late(recording, p99_s=1)
+    assert (lateness.outcome, lateness.total) == ("met", count_measured(stage))
+
+
+def test_late_transactions_are_linked_to_the_node_that_stopped_responding() -> None:
+    # Of these, the slow one in the warm-up and the one that was on time are not late.
+    held = dict.fromkeys((99, 100, 101, 200, 300), "com-2")
+    recording = recording_of(slow=range(99, 110), lost=range(200, 201), sent_to_silent_node=held)
+    reason = result_of(recording)["latency_target"]["reason"]
+    assert reason.startswith("11 of 400 transactions were late")
+    assert reason.endswith("; 3 of the late ones had been sent to com-2, which stopped responding")
 
 
 def test_target_hides_no_failure_of_the_run() -> None:
@@ -141,7 +192,11 @@ def test_summary_and_report_without_scripts_give_the_outcome(
     result = result_of(recording_of(slow=range(200, 210)))
     sentence = "p99 within 0.5 s was missed: 10 of 400 transactions were late (4 allowed)"
     print_summary(Output(is_json=False), result, report_path=None)
-    assert re.search(f"target +{re.escape(sentence)}", capsys.readouterr().out)
+    summary = capsys.readouterr().out
+    assert re.search(f"verdict +target missed: .*\n +target +{re.escape(sentence)}", summary)
+    assert re.search("500 sent, 500 succeeded\n +warm-up +the first 1 s", summary)
+    assert result["verdict"] == "target_missed"
+    assert "Verdict: target missed: " in render_report(result)
     assert f"were late. The target of {sentence}.<br>" in render_report(result)
 
 
