@@ -21,6 +21,7 @@ import click
 from msgspec import Meta, Struct
 
 from ledger.errors import quote_input
+from mbi.cli.common.durations import Seconds
 from mbi.cli.common.output import Output
 from mbi.errors import UsageError, command_line
 from node.core.docstrings import docstring_of
@@ -101,6 +102,11 @@ class Session:
         for source, name, value in self._given_settings():
             values[name] = value
             sources[name] = source
+        if isinstance(timeout := values.get("timeout"), str):
+            try:
+                values["timeout"] = Seconds(maximum_s=TIMEOUT_MAX_S).parse(timeout)
+            except ValueError as error:
+                raise UsageError(f"{sources['timeout']}: {error}") from error
         for name, value in values.items():  # One at a time, so that an error names its source.
             parse_settings({name: value}, Settings, sources[name])
         self._keys_source = sources.get("keys", _DEFAULT_SOURCE)
@@ -325,7 +331,7 @@ JSON_OPTION: Final = click.Option(
     help="Print the result as JSON. Other messages go to stderr.",
 )
 TIMEOUT_OPTION: Final = timeout_option(
-    "How long to wait for a response.  [env: MBI_TIMEOUT; default: 10]"
+    "How long to wait for a response, such as 5 or 500ms.  [env: MBI_TIMEOUT; default: 10]"
 )
 NODE_OPTIONS: Final = (
     _setting_option(

@@ -16,6 +16,7 @@ from typing import Any, Final
 from ledger.errors import quote_input
 from ledger.json_codec import field_types
 from ledger.values import DAY_MS, UNIX_EPOCH, AssetField, TimeMs, Wire, time_text
+from mbi.cli.common.durations import UNIT_MS
 from mbi.errors import UsageError
 
 PLAUSIBLE_TIMES_MS: Final = range(946_684_800_000, 7_258_118_400_000)
@@ -27,7 +28,6 @@ START_FORMATS: Final = (
 TIME_FORMATS: Final = f"a date (2030-12-31, which ends at midnight UTC), {START_FORMATS}"
 
 _DURATION: Final = re.compile(r"(\d{1,6}) ?(s|m|h|d|days?)", re.ASCII)
-_UNIT_MS: Final = {"s": 1000, "m": 60_000, "h": 3_600_000, "d": DAY_MS}
 _MILLISECONDS: Final = re.compile(r"\d{1,20}", re.ASCII)
 _DATE: Final = re.compile(r"\d{4}-\d\d-\d\d", re.ASCII)
 
@@ -50,7 +50,7 @@ def parse_time(text: str, option: str, now_ms: int, *, is_start: bool = False) -
     """
     if duration := _DURATION.fullmatch(text):
         count, unit = duration.groups()
-        time_ms = now_ms + int(count) * _UNIT_MS[unit[0]]  # "day" and "days" count as "d".
+        time_ms = now_ms + int(count) * UNIT_MS[unit[0]]  # "day" and "days" count as "d".
     elif _MILLISECONDS.fullmatch(text):
         time_ms = int(text)
     else:
@@ -98,7 +98,7 @@ def relative_time_text(time_ms: int, now_ms: int) -> str:
     distance_ms = abs(time_ms - now_ms)
     distance = f"{distance_ms // 1000} seconds"
     # Use the largest unit that fits at least twice into the distance.
-    for name, unit_ms in (("minutes", _UNIT_MS["m"]), ("hours", _UNIT_MS["h"]), ("days", DAY_MS)):
+    for name, unit_ms in (("minutes", UNIT_MS["m"]), ("hours", UNIT_MS["h"]), ("days", DAY_MS)):
         if distance_ms >= 2 * unit_ms:
             distance = f"{round(distance_ms / unit_ms)} {name}"
     relation = f"in {distance}" if time_ms >= now_ms else f"{distance} ago"

@@ -200,6 +200,6 @@ def test_summary_and_report_without_scripts_give_the_outcome(
     assert f"were late. The target of {sentence}.<br>" in render_report(result)
 
 
-@pytest.mark.parametrize("value", ["0", "-1", "nan", "inf", "500", "1s"])
+@pytest.mark.parametrize("value", ["0", "-1", "nan", "inf", "500", "2m"])
 def test_target_must_be_a_plausible_number_of_seconds(value: str) -> None:
     assert "--p99" in mbi_error(f"bench run --p99={value}")
