@@ -99,13 +99,14 @@ def evaluate_target(
     """
     lateness = count_late(recording, p99_s)
     outcome = lateness.outcome
-    reason = _describe_counts(lateness) + _describe_silent_nodes(recording, p99_s)
+    reason = _describe_counts(lateness)
     doubt = doubt_if_missed if outcome == "missed" else doubt_if_met
     if doubt:
         outcome = "unknown"
         reason += f", but {doubt}"
     elif outcome == "unknown":
         reason += f", but {TOO_FEW}; choose a longer --duration"
+    reason += _describe_silent_nodes(recording, p99_s)
     return TargetResult(
         p99_s=p99_s, outcome=outcome, reason=reason, transactions=lateness.total, late=lateness.late
     )
