@@ -1,11 +1,12 @@
 """The pytest plugin, which pytest loads automatically when this package is installed.
 
 A test may mock anything, such as ``Path.open`` or ``time.sleep``. The plugin therefore reads the
-logs and stops the nodes only after all fixtures of the test have ended, and have undone its mocks.
+logs and stops the nodes only after the test's own fixtures have ended, and have undone its mocks.
 """
 
 import time
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
+from contextlib import ExitStack
 from typing import TYPE_CHECKING, Final
 
 import pytest
@@ -16,21 +17,26 @@ if TYPE_CHECKING:
 
 REPORT_LINES: Final = 20
 REPORT_TITLE: Final = "devnet: the last transactions that had no effect"
-_DEVNET: Final = pytest.StashKey["Devnet"]()
-"""The network of a test, while it is running."""
-_FAILURE: Final = pytest.StashKey[pytest.TestReport]()
-"""The report with which a test that has a network has failed."""
+_FAILURE: Final = pytest.StashKey[pytest.TestReport | None]()
+"""For a test that has a network, the report with which it has failed, if it has."""
+
+
+@pytest.fixture(autouse=True)
+def _devnet_cleanup() -> Iterator[ExitStack]:
+    """End after the test's own fixtures, because a plugin's automatic fixtures begin first."""
+    with ExitStack() as cleanup:
+        yield cleanup
 
 
 @pytest.fixture
-def devnet(request: pytest.FixtureRequest) -> "Devnet":  # noqa: UP037 - quoted for inspect.signature
+def devnet(request: pytest.FixtureRequest, _devnet_cleanup: ExitStack) -> "Devnet":  # noqa: UP037 - quoted for inspect.signature
     """Run a new network with one validator for the duration of a test."""
     # Test runs that do not use the fixture should not pay for this import.
     from mbi.testing import Devnet
 
-    running = Devnet()
-    request.config.add_cleanup(running.__exit__)  # Ctrl-C skips the teardown hook.
-    request.node.stash[_DEVNET] = running.__enter__()
+    running = _devnet_cleanup.enter_context(Devnet())
+    request.node.stash[_FAILURE] = None
+    _devnet_cleanup.callback(_report_transactions, request.node, running.network)
     return running
 
 
@@ -40,29 +46,14 @@ def pytest_runtest_makereport(
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     """Remember that a test with a network has failed. An error here would end the whole run."""
     report = yield
-    if report.failed and _DEVNET in item.stash:
+    if report.failed and _FAILURE in item.stash:
         item.stash[_FAILURE] = report
     return report
 
 
-@pytest.hookimpl(wrapper=True, trylast=True)
-def pytest_runtest_teardown(item: pytest.Item) -> Generator[None]:
-    """Stop the network of a test. If the test has failed, first add to its report."""
-    try:
-        return (yield)
-    finally:
-        if running := item.stash.get(_DEVNET, None):
-            del item.stash[_DEVNET]
-            try:
-                _report_transactions(item, running.network)
-            finally:
-                running.__exit__()
-
-
 def _report_transactions(item: pytest.Item, network: "LocalNetwork") -> None:  # noqa: UP037 - as above
-    if (failure := item.stash.get(_FAILURE, None)) is None:
+    if (failure := item.stash[_FAILURE]) is None:
         return
-    del item.stash[_FAILURE]  # Another plugin may run the test again.
     text = _describe_transactions(network)
     if failure.when == "setup":  # pytest shows no output of the teardown after such an error.
         failure.sections.append((REPORT_TITLE, text))
