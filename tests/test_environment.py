@@ -38,7 +38,7 @@ if "--editable" in arguments:
 """A `pip.py` for the project's folder, where `python -m pip` looks first."""
 
 UV = f"""
-echo "$@" >> uv.log
+echo "$UV_TLS_CA_STORE $*" >> uv.log
 test "$1" = python || exit 0
 for folder; do :; done
 test "$TMPDIR" = "$folder" || exit 1
@@ -163,7 +163,14 @@ def test_the_node_is_installed_again_if_it_is_gone(project: Path, is_own: bool) 
     assert (venv / "contents").exists() is not is_own
 
 
-def test_an_environment_is_based_on_the_real_python_and_not_on_a_link(project: Path) -> None:
+def test_an_environment_is_based_on_the_real_python_and_not_on_a_shim(
+    project: Path, programs: Path
+) -> None:
+    """Like that of mise, this shim links to a program that acts on the name that it was given."""
+    (programs / "python3.14").rename(programs / "link")
+    script = f'test "${{0##*/}}" = python3.14 && exec "{programs}/link" "$@"'
+    write_program(programs / "manager", script)
+    (programs / "python3.14").symlink_to("manager")
     make(project)
     assert f"home = {PYTHON.parent}\n" in (project / ".venv/pyvenv.cfg").read_text()
 
@@ -279,7 +286,14 @@ def test_python_is_fetched_once_into_the_project(project: Path) -> None:
     assert [path.name for path in fetched.iterdir()] == ["cpython-3.14.0-any"]
     assert "creating .venv-other" in make(project, "VENV=.venv-other").stderr
     (command,) = (project / "uv.log").read_text().splitlines()
-    assert command.endswith(f"--no-cache --no-bin --install-dir {fetched}")
+    options = f"--project / --no-cache --no-bin --install-dir {fetched}"
+    assert command == f"system,bundled python install 3.14 {options}"
+
+
+@pytest.mark.usefixtures("only_another_python")
+def test_the_users_choice_of_certificates_is_kept(project: Path) -> None:
+    make(project, UV_TLS_CA_STORE="bundled", DOWNLOAD_FAILS="yes")
+    assert (project / "uv.log").read_text().startswith("bundled python install")
 
 
 def test_python_is_fetched_where_pyenv_lacks_the_projects_release(

@@ -41,6 +41,10 @@ assert not sysconfig.get_config_var("Py_GIL_DISABLED")
 """
 """A program that fails in a Python for which some dependency has no wheels, or that lacks venv."""
 
+IS_FREE_THREADED = "import sysconfig; assert sysconfig.get_config_var('Py_GIL_DISABLED')"
+
+PRINT_REAL_PATH = "import os, sys; print(os.path.realpath(sys.executable))"
+
 PRINT_CODE_FOLDER = """
 import importlib.metadata, json, urllib.parse
 origin = json.loads(importlib.metadata.distribution("mbi-node").read_text("direct_url.json"))
@@ -150,9 +154,12 @@ def fetch_python() -> None:
     try:
         with temporary_uv(FETCHED) as uv:
             folder = str(FETCHED.absolute())
-            options = ("--quiet", "--no-cache", "--no-bin", "--install-dir", folder)
+            # As a project, the root has no parent folders whose settings could stop uv.
+            options = ("--project", "/", "--no-cache", "--no-bin", "--install-dir", folder)
+            # A company's certificate authority is only in the system's store.
+            stores = os.environ.get("UV_TLS_CA_STORE") or "system,bundled"
             # When uv is interrupted, it leaves its temporary folders behind.
-            run(uv, "python", "install", "3.14", *options, TMPDIR=folder)
+            run(uv, "python", "install", "3.14", *options, TMPDIR=folder, UV_TLS_CA_STORE=stores)
     except subprocess.CalledProcessError:
         delete(FETCHED)
 
@@ -302,7 +309,8 @@ class Environment:
         for path in contents - {self.own_marker}:
             delete(path)
         # Through a symbolic link, an environment of a relocated Python would miss its libraries.
-        real_python = os.path.realpath(shutil.which(python) or python)
+        # Only the interpreter knows its path, because a version manager's shim is another program.
+        real_python = output_of(python, "-I", "-c", PRINT_REAL_PATH) or python
         run(real_python, "-I", "-m", "venv", "--without-pip", self.folder)
 
     def _require_python(self) -> str | Path:
@@ -313,6 +321,11 @@ class Environment:
                 "use Docker Compose, as the README describes"
             )
         if self.chosen_python:
+            if works(self.chosen_python, "-I", "-c", IS_FREE_THREADED):
+                raise SetupError(
+                    f"PYTHON={self.chosen_python} is a build with free threading, for which some "
+                    "dependencies have no wheels; name an ordinary build, or leave PYTHON unset"
+                )
             if not is_supported(self.chosen_python):
                 raise SetupError(
                     f"PYTHON={self.chosen_python} is not a working Python 3.14 with the venv "
