@@ -51,3 +51,10 @@ def discard_on_close(connection: socket.socket) -> None:
     linger_for_no_time = struct.pack("ii", 1, 0)
     with suppress(OSError):  # See above.
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger_for_no_time)
+
+
+def deliver_on_close(connection: socket.socket) -> None:
+    """Undo :func:`discard_on_close`."""
+    linger_off = struct.pack("ii", 0, 0)
+    with suppress(OSError):  # See above.
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger_off)

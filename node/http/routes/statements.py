@@ -28,6 +28,7 @@ from ledger.values import (
 )
 from node.http import statement_csv
 from node.http.limits.connection import CONNECTION
+from node.http.limits.send_queue import deliver_on_close, discard_on_close
 from node.http.middleware import start_stream
 from node.http.periods import (
     EndTime,
@@ -460,14 +461,17 @@ async def account_statement_csv(
         is_partial=is_partial,
         has_start=from_ is not None or from_height is not None,
     )
+    connection = request[CONNECTION]
     # The file is built one page at a time, so one page counts against the server's memory limit.
-    request[CONNECTION].reserve(PAGE_MEMORY_BYTES)
+    connection.reserve(PAGE_MEMORY_BYTES)
     suffix = f"-{label}" if label else ""
     disposition = f'attachment; filename="statement-{format_address(address)}{suffix}.csv"'
     response = web.StreamResponse(headers=COMMON_HEADERS | {"Content-Disposition": disposition})
     response.content_type = CSV_TYPE
     response.charset = "utf-8"
     await start_stream(request, response)
+    # In HTTP/1.0, a normal close marks the end of the file. Any earlier close must be a reset.
+    discard_on_close(connection.socket)
     try:
         async for text in _csv_pieces(node, statement, order):
             await response.write(text.encode())
@@ -475,8 +479,9 @@ async def account_statement_csv(
             await request.writer.drain()
     except BaseException:
         # The HTTP status has been sent, so only a broken connection can report the failure.
-        request[CONNECTION].close()
+        connection.close()
         raise
+    deliver_on_close(connection.socket)
     return response
 
 

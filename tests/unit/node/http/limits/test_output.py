@@ -1,9 +1,11 @@
 """Unsent output stays within the limits, and a client that keeps reading receives all of it."""
 
+import asyncio
 import socket
 import sys
+import threading
 import time
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from http.client import HTTPResponse
 from pathlib import Path
 
@@ -11,7 +13,7 @@ import pytest
 
 from node.http import server
 from node.http.limits import connection as limits
-from node.http.routes import snapshot
+from node.http.routes import snapshot, statements
 from tests.unit.node.http.conftest import Served
 from tests.unit.node.http.limits.limited import (
     ATTACKER,
@@ -163,3 +165,35 @@ def test_a_complete_response_outlives_the_server(
         connection.recv(1, socket.MSG_PEEK)
     with connection:
         assert read_response(connection).body == expected
+
+
+@pytest.mark.parametrize("ending", ["complete", "failure", "eviction", "shutdown"])
+def test_only_a_complete_csv_file_ends_normally_in_http_1_0(
+    served: Served, monkeypatch: pytest.MonkeyPatch, ending: str
+) -> None:
+    """That version has no chunks, so only a reset tells the client that the body is cut off."""
+    content = "row\r\n" * (4000 if ending == "complete" else 1)
+    is_waiting = threading.Event()
+
+    async def csv_pieces(*_: object) -> AsyncIterator[str]:
+        yield content
+        is_waiting.set()
+        if ending == "failure":
+            raise ConnectionError
+        if ending != "complete":
+            await asyncio.sleep(NEVER_S)
+
+    monkeypatch.setattr(statements, "_csv_pieces", csv_pieces)
+    monkeypatch.setattr(server, "SHUTDOWN_TIMEOUT_S", 0.02)
+    request = request_bytes(f"/v1/accounts/{served.bob}/statement.csv")
+    with running_server(served) as limited:
+        connection = limited.connect(HONEST, request.replace(b"HTTP/1.1", b"HTTP/1.0")).dup()
+        wait_until(is_waiting.is_set)
+        if ending == "eviction":
+            served.loop.call_soon_threadsafe(limited.table.close_all)
+    with connection:
+        if ending == "complete":
+            assert read_response(connection).body == content.encode()
+        else:
+            with connection.makefile("rb") as file, pytest.raises(ConnectionResetError):
+                file.read()
