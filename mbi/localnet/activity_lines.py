@@ -22,7 +22,7 @@ OPERATIONS_SHOWN_MAX: Final = 3
 LABEL_CHARACTERS_MAX: Final = 40
 """Limit on an idempotency key or a memo in a line. A UUID fits."""
 _ADDRESS: Final = re.compile(r"\bmbi1[a-z0-9]{38}\b")
-_CAUSE: Final = re.compile(r"""(?:(?<= )'[^']*'|(?<= )"[^"]*"|(?!; ).)*""", re.DOTALL)
+_CAUSE: Final = re.compile(r"""(?:(?<= )'(?:\\.|[^'\\])*'|(?<= )"[^"]*"|(?!; ).)*""", re.DOTALL)
 """Matches the first clause of an error's detail, with any input that it quotes. Every detail gives
 its cause first, and advice or further explanations after a semicolon."""
 

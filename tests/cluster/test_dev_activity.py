@@ -131,9 +131,10 @@ def test_rejections_are_shown_whichever_node_made_them(dev: Dev) -> None:
         assert dev.line(request_id).startswith(f"gov-1     rejected   {path}: invalid_body: ")
 
 
-def test_a_cause_keeps_the_input_that_it_quotes(dev: Dev) -> None:
-    refusal = dev.post("/dev/faucet", {"amount": "1", "address": "bob; eve"})
-    assert "'bob; eve'  request_id" in dev.line(refusal["request_id"])
+@pytest.mark.parametrize("address", ["bob; eve", "bob's; eve", 'bob\'s; "eve"'])
+def test_a_cause_keeps_the_input_that_it_quotes(dev: Dev, address: str) -> None:
+    refusal = dev.post("/dev/faucet", {"amount": "1", "address": address})
+    assert f"{address!r}  request_id" in dev.line(refusal["request_id"])
 
 
 def test_a_memo_is_quoted_and_shortened_and_gets_no_names(dev: Dev) -> None:
