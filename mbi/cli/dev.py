@@ -35,7 +35,7 @@ from mbi.cli.localnet import (
 from mbi.cli.localnet_options import NETWORK_OPTIONS, NetworkOptions
 from mbi.errors import OutcomeUnknown, ProcessFailed, Unreachable, UsageError, command_line
 from mbi.localnet import processes
-from mbi.localnet.dev_directory import UNFINISHED, create_network, reserve_network
+from mbi.localnet.dev_directory import UNFINISHED, create_network, mark_as_used, reserve_network
 from mbi.localnet.genesis import DEV_ASSET_DECIMALS
 from mbi.localnet.network import (
     NETWORK_FILE,
@@ -181,12 +181,11 @@ def _finish_first_start(
     session: Session, network: LocalNetwork, timeout_s: float, *, empty: bool
 ) -> dict[str, str]:
     """Add or complete the sample economy if the network has never been ready. Return its links."""
-    unfinished = network.directory / UNFINISHED
-    if not path_exists(unfinished):
+    if not path_exists(network.directory / UNFINISHED):
         return {}
     keys = KeyStore(network.accounts_directory)
     links = {} if empty else add_sample(session, network.nodes[0].http, keys, timeout_s)
-    unfinished.rmdir()
+    mark_as_used(network.directory)
     return links
 
 

@@ -9,7 +9,7 @@ import fcntl
 import os
 import shutil
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -42,6 +42,12 @@ def create_network(directory: Path, nodes: Sequence[NodeEntry], seed: str | None
         build_network(unfinished, nodes, seed)
     for path in sorted(unfinished.iterdir(), key=lambda path: path.name == NETWORK_FILE):
         path.rename(directory / path.name)
+
+
+def mark_as_used(directory: Path) -> None:
+    """Record that a network is no longer new, so that ``mbi dev`` adds no sample economy to it."""
+    with suppress(FileNotFoundError):
+        (directory / UNFINISHED).rmdir()
 
 
 @contextmanager

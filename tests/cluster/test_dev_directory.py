@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from mbi.localnet.dev_directory import UNFINISHED
 from mbi.localnet.network import load_network
 from mbi.localnet.processes import process_of, stop_nodes
 from tests.cluster.programs import MBI, has_ended
@@ -65,6 +66,7 @@ def test_network_survives_a_killed_first_start_and_is_shared_with_localnet(
         assert has_ended(orphan.pid)
     assert process.returncode == 0
 
+    Path("net", UNFINISHED).mkdir()  # Once it has been used, even such a network is not new.
     mbi(f"localnet start --dir net --timeout {DEADLINE_S}")
     assert "localnet stop --dir" in mbi_error(DEV)
     old_payment = mbi_json(PAY)["id"]
