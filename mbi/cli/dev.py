@@ -23,7 +23,7 @@ from mbi.cli.common.base import PATH, LocalCommand, Session, timeout_option
 from mbi.cli.common.keystore import KeyStore
 from mbi.cli.common.output import Output
 from mbi.cli.common.signals import interrupt_on_signals
-from mbi.cli.dev_lines import in_background, new_activity, report_exits_until_stopped
+from mbi.cli.dev_lines import in_background, show_line, watch_nodes_until_stopped
 from mbi.cli.localnet import (
     add_sample,
     explain_failed_start,
@@ -35,6 +35,7 @@ from mbi.cli.localnet import (
 from mbi.cli.localnet_options import NETWORK_OPTIONS, NetworkOptions
 from mbi.errors import OutcomeUnknown, ProcessFailed, Unreachable, UsageError, command_line
 from mbi.localnet import processes
+from mbi.localnet.activity import Activity
 from mbi.localnet.dev_directory import UNFINISHED, create_network, mark_as_used, reserve_network
 from mbi.localnet.genesis import DEV_ASSET_DECIMALS
 from mbi.localnet.network import (
@@ -134,7 +135,8 @@ def dev(
                 processes.run_nodes(network.nodes, timeout_s, output.note, lock)
             )
             links = _finish_first_start(session, network, timeout_s, empty=empty)
-            network = _with_current_balances(network, timeout_s)
+            height = _latest_height(network, timeout_s)
+            network = _with_balances_at(network, height, timeout_s)
         except ProcessFailed as error:
             raise explain_failed_start(network, network.nodes, error) from None
         except (Unreachable, OutcomeUnknown) as error:
@@ -143,7 +145,7 @@ def dev(
         document = network.to_json(pids={name: child.pid for name, child in children.items()})
         document["sample"] = links
         # This marks where the lines begin, so it precedes the ready file, after which tests pay.
-        activity = None if quiet else new_activity(output, network, timeout_s)
+        activity = None if quiet else Activity(network, height, partial(show_line, output))
         # Once the network is ready, Ctrl-C is the normal way to end the command.
         with suppress(KeyboardInterrupt):
             if ready_file is not None:
@@ -153,7 +155,7 @@ def dev(
             last_cleanup.enter_context(background_stderr())
             if activity is not None:
                 cleanup.enter_context(in_background(activity))
-            report_exits_until_stopped(output, network, children)
+            watch_nodes_until_stopped(output, network, children)
 
 
 def _open_network(
@@ -189,10 +191,17 @@ def _finish_first_start(
     return links
 
 
-def _with_current_balances(network: LocalNetwork, timeout_s: float) -> LocalNetwork:
-    """Wait until the first node has every block, and replace the initial balances by its own."""
-    # A node that was stopped before the others is ready while it is still a few blocks behind.
-    height = max(status["height"] or 0 for status in processes.node_statuses(network.nodes))
+def _latest_height(network: LocalNetwork, timeout_s: float) -> int:
+    """Ask every node, because one that stopped early is ready while it is a few blocks behind."""
+    heights: list[int] = []
+    for node in network.nodes:
+        with Client(node.http, timeout=timeout_s) as client:
+            heights.append(client.get("/v1/status")["height"])
+    return max(heights)
+
+
+def _with_balances_at(network: LocalNetwork, height: int, timeout_s: float) -> LocalNetwork:
+    """Wait until the first node has that block, and replace the initial balances by its own."""
     accounts = []
     with Client(network.nodes[0].http, timeout=timeout_s) as client:
         for account in network.accounts:

@@ -14,7 +14,6 @@ from mbi.localnet.activity import Activity
 from mbi.localnet.activity_lines import Line
 from mbi.localnet.activity_nodes import NodeWatcher
 from mbi.localnet.network import LocalNetwork
-from mbi.sdk.client import Client
 
 POLL_INTERVAL_S: Final = 0.25
 """Interval at which the command checks the nodes. Even a start that fails takes longer."""
@@ -26,17 +25,9 @@ STATUS_STYLES: Final = {
 }
 
 
-def _show(output: Output, line: Line) -> None:
+def show_line(output: Output, line: Line) -> None:
+    """Print a line on standard error, in the colour of its status."""
     output.row(line.format(escape_text), STATUS_STYLES.get(line.status, ""), err=True)
-
-
-def new_activity(output: Output, network: LocalNetwork, timeout_s: float) -> Activity:
-    """Prepare to print the transactions that follow those which the network has now."""
-    heights = []
-    for node in network.nodes:  # After a restart, even a ready node may be some blocks behind.
-        with Client(node.http, timeout=timeout_s) as client:
-            heights.append(client.get("/v1/status")["height"])
-    return Activity(network, max(heights), partial(_show, output))
 
 
 @contextmanager
@@ -52,11 +43,11 @@ def in_background(activity: Activity) -> Iterator[None]:
         thread.join(LAST_LINES_TIMEOUT_S)
 
 
-def report_exits_until_stopped(
+def watch_nodes_until_stopped(
     output: Output, network: LocalNetwork, children: dict[str, subprocess.Popen[bytes]]
 ) -> None:
     """Print a line whenever a node stops or returns, or the chain pauses or resumes."""
-    watcher = NodeWatcher(network, children, partial(_show, output))
+    watcher = NodeWatcher(network, children, partial(show_line, output))
     while not has_signal_arrived():
         watcher.check()
         time.sleep(POLL_INTERVAL_S)

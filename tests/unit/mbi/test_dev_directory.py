@@ -8,9 +8,8 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
-from mbi.cli.dev import _with_current_balances
+from mbi.cli.dev import _latest_height, _with_balances_at
 from mbi.errors import UsageError
-from mbi.localnet import processes
 from mbi.localnet.builder import add_node, build_network
 from mbi.localnet.dev_directory import UNFINISHED, create_network, reserve_network
 from mbi.localnet.members import plan_named_nodes
@@ -123,11 +122,9 @@ def test_balances_wait_for_the_highest_block_of_any_node(pilot: Path) -> None:
             return super().respond(target, body)
 
     network = load_network(pilot)
-    statuses = [{"height": 2}, {"height": 9}, {"height": None}]
-    with (
-        serving(LaggingNode()) as node,
-        patch.object(processes, "node_statuses", return_value=statuses),
-    ):
-        network = replace(network, nodes=(replace(network.nodes[0], http=node.url),))
-        accounts = _with_current_balances(network, timeout_s=30).accounts
+    with serving(LaggingNode(height=2)) as first, serving(FakeNode(height=9)) as second:
+        nodes = tuple(replace(network.nodes[0], http=node.url) for node in (first, second))
+        network = replace(network, nodes=nodes)
+        height = _latest_height(network, timeout_s=30)
+        accounts = _with_balances_at(network, height, timeout_s=30).accounts
     assert {account.balance for account in accounts} == {"5"}
