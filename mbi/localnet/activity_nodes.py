@@ -35,7 +35,6 @@ class NodeWatcher:
         self._processes = {name: psutil.Process(child.pid) for name, child in children.items()}
         """The processes of the nodes, whoever has started them."""
         self._paused_nodes: set[str] = set()
-        self._log_bytes_at_exit: dict[str, int] = {}
         self._is_chain_paused = False
         self._chain_checked_s = 0.0
 
@@ -78,11 +77,8 @@ class NodeWatcher:
         return_code = child.poll() if child else None  # Only a parent learns how a process ended.
         event = processes.describe_exit(return_code) if return_code else "exited"
         self._report(node.name, "stopped", f"{event}; restart it with: {self._start_command(node)}")
-        log_bytes = node.log_path.stat().st_size
-        if log_bytes != self._log_bytes_at_exit.get(node.name):  # Else the errors are old ones.
-            for error in last_errors(node):
-                self._report(node.name, "error", error.strip())
-        self._log_bytes_at_exit[node.name] = log_bytes
+        for error in last_errors(node):
+            self._report(node.name, "error", error.strip())
 
     def _start_command(self, node: NodeEntry) -> str:
         directory = self._network.directory
