@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -18,12 +19,13 @@ from mbi.localnet.processes import child_environment
 from mbi.sdk.client import Client
 from tests.cluster.programs import MBI, has_ended
 from tests.cluster.waiting import DEADLINE_S, wait_until
+from tests.support.samples import ROOT, assert_sample_is_printed
 from tests.unit.mbi.commands import mbi, mbi_error, mbi_json
 
 ERRORS: Final = Path("errors")
 PAY: Final = "tx send --from alice --asset issuer/MYR --amount 0.50 --wait --to"
 FOR_A_TEST: Final = "dev --validators 1 --observers 0 --empty --port 0"
-"""The command of the API guide, without its last two options."""
+"""The command of the local network guide, without its last two options."""
 
 
 class Dev(NamedTuple):
@@ -81,10 +83,13 @@ def test_new_user_starts_a_network_pays_and_stops_it(dev: Dev) -> None:
         assert Client(node["http"]).get("/v1/status")["chain_id"] == dev.document["chain_id"]
 
     mary = mbi_json("account new mary")["address"]
+    mbi(re.findall(r"^\.venv/bin/mbi (tx send .*)", (ROOT / "README.md").read_text(), re.M)[0])
+    wait_until("the payment has its line", lambda: "mary paid" in ERRORS.read_text())
+    assert_sample_is_printed("README.md", ERRORS.read_text(), varying=r"^\S+|(?<=block )\d+|ID")
     payment = mbi_json(f"{PAY} mary")["id"]
     for node in nodes:
         assert "finalized" in mbi(f"tx wait {payment} --node {node['http']}").out
-    assert "100.50" in mbi(f"account show {mary}").out
+    assert "88.00" in mbi(f"account show {mary}").out
     for kind in RECORD_COMMANDS:
         mbi(f"{kind} list")
     assert mbi_json("licence show issuer")["items"]
@@ -95,6 +100,7 @@ def test_new_user_starts_a_network_pays_and_stops_it(dev: Dev) -> None:
 
     code, printed = dev.stop(signal.SIGINT)
     assert code == 0, ERRORS.read_text()
+    assert_sample_is_printed("docs/local-network.md", printed, varying=r"26\d{3}")
     assert all(node["http"] in printed for node in nodes)
     assert dev.document["chain_id"] in printed
     assert f"Open {nodes[0]['http']}\n" in printed

@@ -38,7 +38,7 @@ test("a generated Go client starts its network as the guide says, and pays once"
     `go tool oapi-codegen -generate types,client -package client -o api.go ${url}/openapi.json`,
     { cwd: "go" },
   );
-  const guide = readFileSync("../../docs/api.md", "utf8");
+  const guide = readFileSync("../../docs/local-network.md", "utf8");
   const [, devArguments] = guide.match(/^ {4}mbi (dev .*)$/m);
   const env = { ...process.env, DEV_ARGUMENTS: devArguments };
   assert.match(await run("go test -count=1 -v", { cwd: "go", env }), /--- PASS: TestGenerated/);

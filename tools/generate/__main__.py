@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from node.http.routing import serializer_for
-from tools.generate import layouts, ops_module, tables, typescript, vectors
+from tools.generate import layouts, ops_module, route_table, tables, typescript, vectors
 from tools.generate.api_examples import record_examples
 from tools.generate.openapi import openapi_document
 from tools.generate.wire_schema import WireSchema, wire_schema
@@ -33,6 +33,7 @@ GENERATORS: Final[dict[Path, Callable[[], bytes]]] = {
     ops_module.PATH: lambda: ops_module.source().encode(),
     typescript.DECLARATIONS: lambda: typescript.declarations().encode(),
     layouts.PATH: lambda: layouts.source().encode(),
+    route_table.PATH: lambda: route_table.page().encode(),
     SCHEMA_PATH: lambda: _json_file(serializer_for(WireSchema)(wire_schema())),
     OPENAPI_PATH: lambda: _json_file(openapi_document()),
 }

@@ -206,11 +206,11 @@ TABLES: Final[dict[str, Callable[[], Iterable[str]]]] = {
 }
 
 
-def with_tables(page: str) -> str:
+def with_tables(page: str, tables: dict[str, Callable[[], Iterable[str]]] = TABLES) -> str:
     """Return the document with its tables regenerated."""
 
     def table(found: re.Match[str]) -> str:
-        rows = "\n".join(TABLES[found[2]]())
+        rows = "\n".join(tables[found[2]]())
         return f"{found[1]}\n{rows}\n<!-- end -->"
 
     return re.sub(r"(<!-- table (\w+) -->)\n.*?<!-- end -->", table, page, flags=re.DOTALL)

@@ -1,4 +1,4 @@
-"""Runs the Compose commands of the README and the local network guide in a fresh clone."""
+"""Runs the Compose commands of the README and the Compose guide in a fresh clone."""
 
 import json
 import os
@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.docker, pytest.mark.timeout(1200)]
 PORT: Final = "26101"
 """The port that the README uses. The test overrides it, because it may be in use."""
 
-GUIDE: Final = "docs/local-network.md"
+GUIDE: Final = "docs/compose.md"
 
 OWNER: Final = 1234 if os.geteuid() == 0 else os.geteuid()
 """The owner of the clone. If the tests run as root, the clone is given to an ordinary user."""
@@ -71,7 +71,7 @@ def test_readme_commands_work_as_described(shell: Shell) -> None:
     """The network survives one stopped validator, halts with two, resumes, and is removed."""
     up, ready, send = "".join(blocks("README.md", "Docker Compose")).splitlines()
     faults, post_payment = blocks(GUIDE, "Rehearsing faults")
-    tools = "".join(blocks(GUIDE, "The Compose network")).splitlines()
+    tools = "".join(blocks(GUIDE, "Using the network")).splitlines()
     stop_one, again, stop_two, show_missing, start, resumed = faults.splitlines()
     new_account, pay, statement, bench, down = tools
     network = shell.network

@@ -1,6 +1,6 @@
 package client
 
-// This file starts a network for one test, as docs/api.md describes.
+// This file starts a network for one test, as docs/local-network.md describes.
 
 import (
 	"crypto/ed25519"
