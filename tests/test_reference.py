@@ -123,12 +123,13 @@ def test_reading_list_names_definitions_that_are_in_their_files() -> None:
 def test_constants_and_routes_in_documents_exist(page: Path) -> None:
     text = page.read_text()
     unknown = set(re.findall(r"`([A-Z]+(?:_[A-Z]+)+)`", text)) - WORDS
+    unknown = {name for name in unknown if not name.startswith("UV_")}  # These belong to uv.
     if page.name in ("CONTRIBUTING.md", "changing-the-ledger.md"):  # They name constants of tests.
         for file in (ROOT / "tests" / "unit").rglob("*.py"):
             unknown -= set(re.findall(r"^\w+", file.read_text(), re.MULTILINE))
     assert not unknown
     routes = [re.sub(r"{[^}]*}", "[^/]+", route.path) for route in ROUTES]
-    named = re.findall(r"(?:`|NODE|:26101)(/(?:v1|dev)/[\w/{}$]+)", text)
+    named = re.findall(r"(?:`|NODE|:26101)(/(?:v1|dev)/[\w/{}$-]+)", text)
     assert [path for path in named if not any(re.fullmatch(route, path) for route in routes)] == []
 
 
