@@ -214,11 +214,11 @@ function Coverage({ period, list }) {
 function groupByDate(lines) {
   const groups = new Map();
   for (const line of lines) {
-    const date = formatDate(line.time_ms);
-    if (!groups.has(date)) groups.set(date, []);
-    groups.get(date).push(line);
+    const day = new Date(line.time_ms).toDateString(); // `formatDate` is too slow for every line.
+    if (!groups.has(day)) groups.set(day, []);
+    groups.get(day).push(line);
   }
-  return [...groups];
+  return [...groups.values()].map((linesOfDay) => [formatDate(linesOfDay[0].time_ms), linesOfDay]);
 }
 
 /** A list of options. A `value` that is not among them is shown too, but cannot be chosen. */
@@ -270,7 +270,12 @@ function Lines({ lines, namesAssets }) {
   </table>`;
 }
 
+/** A row is drawn only once, however many lines are loaded after it. */
 function Line({ line, namesAsset }) {
+  return useMemo(() => renderRow(line, namesAsset), [line, namesAsset]);
+}
+
+function renderRow(line, namesAsset) {
   const { counterparty, decimals } = line;
   const hoursAndMinutes = new Date(line.time_ms).toTimeString().slice(0, 5);
   const amount = formatChange(line.amount, decimals);

@@ -47,8 +47,18 @@ test("one button beside the totals loads all lines, and continues after a failur
   response.resolve();
   await page.locator(".statement .row-link").nth(599).waitFor();
   assert.doesNotMatch(await page.locator("main").innerText(), /Money in|Loading/);
+  // A row formats its time whenever it is drawn. If each load drew all rows, the cost would be quadratic.
+  await page.evaluate(() => {
+    const { toTimeString } = Date.prototype;
+    window.rowsDrawn = 0;
+    Date.prototype.toTimeString = function () {
+      window.rowsDrawn += 1;
+      return toTimeString.call(this);
+    };
+  });
   await button.click();
   assert.match(await waitForText(page, /Money in/), /1,200 lines .*Money in 12.00 issuer\/MYR, out 0.00/);
+  assert.equal(await page.evaluate(() => window.rowsDrawn), 600);
   await page.close();
 });
 
