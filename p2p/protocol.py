@@ -99,9 +99,9 @@ class Limits:
     """Timeout for the peer to acknowledge a TLS shutdown. The socket is then closed regardless."""
     handshakes_max: int = 128
     """Maximum number of concurrent inbound TLS handshakes, together with the channels that wait for
-    a Hello or are closing. At this limit, a new handshake cancels the oldest handshake of the
-    source (IP address or IPv6 /64) that has the most in progress. A node that may open few files
-    lowers it."""
+    a Hello or are closing. At this limit, a new handshake ends a closing channel, or else the
+    oldest handshake of the source (IP address or IPv6 /64) that has the most in progress. A node
+    that may open few files lowers it."""
     source_handshakes_per_s: float = 10.0
     """Sustained rate of inbound TLS handshakes from one source. A peer that cannot connect dials
     about once in four seconds, so this is enough for 40 peers behind one address."""

@@ -78,13 +78,17 @@ async def accept_connections(
                 owner.count_rejection("tls_handshake_rate_limited", address)
                 continue
             if len(handshakes) + _count_unestablished(owner) >= owner.limits.handshakes_max:
-                if not handshakes:
+                # A faulty peer could otherwise fill every place by delaying its shutdowns.
+                if closing := [each for each in owner.channels if each.is_closed]:
+                    closing[0].end_shutdown()
+                elif handshakes:
+                    evicted = choose_eviction(handshakes)
+                    del handshakes[evicted]
+                    evicted.cancel()
+                else:
                     sock.close()
                     owner.count_rejection("out_of_resources", address)
                     continue
-                evicted = choose_eviction(handshakes)
-                del handshakes[evicted]
-                evicted.cancel()
             task = group.create_task(_accept_tls(owner, sock, address, identity))
             handshakes[task] = source
             task.add_done_callback(lambda done: handshakes.pop(done, None))

@@ -18,7 +18,7 @@ from p2p.protocol import encode_frame
 from p2p.tls import MeteredTls
 from tests.unit.p2p.certificates import DAY, Credentials, write_certificate
 from tests.unit.p2p.conftest import Lab, inbound_config, make_hello, outbound_config
-from tests.unit.waiting import DEADLINE_S, until
+from tests.unit.waiting import DEADLINE_S, NEVER_S, until
 
 MINUTE = timedelta(minutes=1)
 
@@ -275,6 +275,20 @@ async def test_channels_without_a_hello_count_as_handshakes(lab: Lab) -> None:
     lab.cleanup.callback(writer.close)
     assert await reader.read() == b""
     assert node.rejection_count("out_of_resources") == 1
+
+
+async def test_a_peer_that_delays_its_shutdown_keeps_no_other_out(lab: Lab) -> None:
+    lab.set_limits(handshakes_max=1, tls_close_s=NEVER_S)
+    one, two, three = lab.issue("one"), lab.issue("two"), lab.issue("three")
+    node = lab.start(one, [inbound_config(two), inbound_config(three)])
+    faulty = await lab.connect(node, two)
+    await until(lambda: len(node.network.channels) == 1)
+    faulty.transport.pause_reading()
+    (channel,) = node.network.channels
+    channel.close(ChannelError("hello_timeout", "no Hello"))
+    lab.start(three, [outbound_config(node)])
+    await until(lambda: node.recorder.connected == [three.node_id])
+    await until(channel.socket_closed.is_set)
 
 
 async def test_aborted_handshakes_leak_no_tasks(lab: Lab) -> None:
