@@ -24,6 +24,7 @@ PAGES = sorted([*DOCS.rglob("*.md"), *ROOT.glob("*.md")])
 FOLDERS = ("ledger", "consensus", "storage", "p2p", "mbi", "node", "deploy")
 SOURCES = [
     *(ROOT / name for name in ("Dockerfile", "Makefile", "docker-compose.yml")),
+    ROOT / "tools/environment.py",
     *(file for name in FOLDERS for file in (ROOT / name).rglob("*.*") if file.suffix in SUFFIXES),
 ]
 WORDS = {word for file in SOURCES for word in re.findall(r"\w+", file.read_text())}
