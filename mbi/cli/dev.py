@@ -101,7 +101,7 @@ def dev(
     Each transaction gets a line on standard error, with the reason if it failed or was rejected.
     Above 20 a second, the command prints counts instead.
 
-    The last example starts a network for a test in any language; see docs/api.md.
+    The last example starts a network for a test in any language; see docs/local-network.md.
 
     \b
     Examples:

@@ -26,6 +26,7 @@ from tests.support.wallet import SignedTransaction, Wallet
 from tests.unit.mbi.commands import mbi, mbi_json
 
 API_GUIDE: Final = (Path(__file__).parents[2] / "docs/api.md").read_text()
+NETWORK_GUIDE: Final = (Path(__file__).parents[2] / "docs/local-network.md").read_text()
 
 
 @dataclass
@@ -270,7 +271,7 @@ def test_a_full_pipe_neither_delays_payments_nor_prevents_the_stop(tmp_path: Pat
 @pytest.mark.usefixtures("user")
 def test_each_copy_of_a_prepared_network_starts_with_its_state() -> None:
     port = free_port(1)
-    section = API_GUIDE.partition("### Starting each test")[2]
+    section = NETWORK_GUIDE.partition("### Starting each test")[2]
     section = section.replace("26900", str(port)).replace("26901", str(port + 1))
     prepare, test = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
     copy, *commands = test.replace(' && rm -r "$copy"', "").splitlines()
