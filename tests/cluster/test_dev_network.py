@@ -210,28 +210,29 @@ def _starting_node(command_id: int) -> psutil.Process | None:
 
 
 UNLUCKY_STOP: Final = """
-import os, runpy, signal, subprocess
+import gc, os, psutil, runpy, signal, subprocess
 
-poll = subprocess.Popen.poll
+status = psutil.Process.status
 
 class Destructor:
     def __del__(self):
         signal.raise_signal(signal.SIGTERM)
 
-def inside_poll(child):
+def inside_poll():
+    (child,) = (each for each in gc.get_objects() if type(each) is subprocess.Popen)
     child._waitpid_lock.acquire()
     signal.raise_signal(signal.SIGTERM)
 
-def inside_destructor(child):
+def inside_destructor():
     Destructor()
 
-def unlucky_poll(child):
+def unlucky_status(process):
     if os.path.exists("ready.json"):
-        subprocess.Popen.poll = poll
-        {moment}(child)
-    return poll(child)
+        psutil.Process.status = status
+        {moment}()
+    return status(process)
 
-subprocess.Popen.poll = unlucky_poll
+psutil.Process.status = unlucky_status
 runpy.run_module("mbi", run_name="__main__")
 """
 """Runs ``mbi``, and sends it SIGTERM at a chosen moment once the network is ready."""

@@ -172,7 +172,7 @@ def test_undecided_registration_is_not_called_a_failure(node: FakeNode, status: 
 
 def test_oversized_response_is_named(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("mbi.sdk.transport.connections.RESPONSE_BYTES_MAX", 10)
-    assert "ask for less" in mbi(STATUS, ExitCode.UNREACHABLE).err
+    assert mbi(STATUS, ExitCode.UNREACHABLE).err.endswith("GET /v1/status exceeds 64 MiB\n")
 
 
 def test_rate_limited_request_is_repeated(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:

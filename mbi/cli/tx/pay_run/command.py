@@ -7,7 +7,7 @@ import click
 
 from ledger.errors import TooLarge, quote_input
 from ledger.instruments.accounts import address_of
-from ledger.values import PublicKey, format_address
+from ledger.values import TITLE_SEPARATOR, PublicKey, format_address
 from mbi.cli.common.base import (
     KEY_OPTIONS,
     OFFLINE_OPTIONS,
@@ -168,7 +168,8 @@ def send_many(
     keys = [session.keys.open(signer) for signer in options.signers]
     address = resolve_sender(session, options.sender) or address_of(keys[0].public_key)
     run = PayRun(name, format_address(address), asset, source.payments)
-    if options.sender is None:
+    # Only the ledger knows who else signs for the shares of a title, such as a creditor.
+    if options.sender is None and TITLE_SEPARATOR not in asset:
         later_keys = [bytes.fromhex(resolve_public_key(session, key)) for key in options.cosigners]
         reject_foreign_keys(
             session,
