@@ -71,7 +71,7 @@ test("a payment that was refused as expired has a page that says how to decide",
   await page.locator(".search input").fill(signed.id);
   await page.locator(".search input").press("Enter");
   const text = await waitForText(page, /in no block of this node/);
-  assert.match(text, /may have expired.*same signed file.*latest block.*come back when.*export.*may then sign it again/);
+  assert.match(text, /was rejected.*have expired.*same signed file.*latest block.*come back when.*may then sign it again/);
   await assertAccessible(page);
   await assertFitsPhone(page);
   const { id } = await send("bob", [payment(alice, "1")]);
