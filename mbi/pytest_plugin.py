@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 REPORT_LINES: Final = 20
 REPORT_TITLE: Final = "devnet: the last transactions that had no effect"
 _FAILURE: Final = pytest.StashKey[pytest.TestReport | None]()
-"""For a test that has a network, the report with which it has failed, if it has."""
+"""The report of a test's failure, or None. Only a test that uses ``devnet`` has this entry."""
 
 
 @pytest.fixture(autouse=True)

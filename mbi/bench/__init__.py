@@ -11,7 +11,7 @@
   to decide what limited the throughput.
 * :mod:`~mbi.bench.latency_target` decides whether a stage met the target of ``--p99``.
 * :mod:`~mbi.bench.integrity` verifies afterwards that the nodes agree and the balances are right.
-* :mod:`~mbi.bench.verdict` judges the run, and decides the exit code.
+* :mod:`~mbi.bench.verdict` decides the run's verdict and exit code.
 * :mod:`~mbi.bench.result` writes the result and the HTML report.
 * :mod:`~mbi.bench.saved` reads results again, :mod:`~mbi.bench.comparison` puts them side by side,
   and :mod:`~mbi.bench.comparison_page` draws them.

@@ -42,7 +42,7 @@ class Lateness(NamedTuple):
 
     @property
     def outcome(self) -> TargetOutcome:
-        """What these counts show, if nothing else is in doubt."""
+        """The outcome by these counts alone, whatever else went wrong in the run."""
         if 100 * self.late > LATE_PERCENT_MAX * self.total:
             return "missed"
         return "met" if self.total >= TRANSACTIONS_MIN else "unknown"

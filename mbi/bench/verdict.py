@@ -1,6 +1,7 @@
-"""Judges a benchmark run: its verdict, the outcome of its latency target, and its exit code.
+"""Decides a benchmark run's verdict, the outcome of its latency target, and its exit code.
 
-:func:`judge` decides all three together, and the result, the report and the command only show them.
+:func:`decide_verdict` decides all three together. The result, the report and the command only
+show them.
 ``docs/benchmark-reference.md`` explains each verdict.
 """
 
@@ -44,7 +45,7 @@ EXIT_CODES: Final = {
 
 
 class Judgement(NamedTuple):
-    """What a run has shown."""
+    """The conclusions from a benchmark run."""
 
     verdict: str
     """A key of :data:`EXIT_CODES`."""
@@ -56,8 +57,8 @@ class Judgement(NamedTuple):
     """The message that explains an exit code other than 0."""
 
 
-def judge(benchmark: Benchmark, integrity: Integrity) -> Judgement:
-    """Judge a run that has at least one recording."""
+def decide_verdict(benchmark: Benchmark, integrity: Integrity) -> Judgement:
+    """Return the verdict, outcome and exit code of a run that has at least one recording."""
     verdict, reason = _decide_verdict(benchmark, integrity)
     target = _evaluate_latency_target(benchmark, verdict)
     if verdict == "passed" and target is not None:

@@ -13,7 +13,7 @@ from mbi.bench.load import Stage
 from mbi.bench.recording import Recording
 from mbi.bench.result import make_result, render_report
 from mbi.bench.usage import Usage
-from mbi.bench.verdict import Judgement, judge
+from mbi.bench.verdict import Judgement, decide_verdict
 from mbi.cli.bench import _validate_target_duration
 from mbi.cli.bench_output import print_summary
 from mbi.cli.common.output import Output
@@ -54,7 +54,7 @@ def judged(
     benchmark.recordings = [recording]
     benchmark.is_interrupted = recording.is_interrupted
     integrity = integrity or Integrity()
-    judgement = judge(benchmark, integrity)
+    judgement = decide_verdict(benchmark, integrity)
     return json.loads(json.dumps(make_result(benchmark, integrity, judgement, "mbi"))), judgement
 
 
