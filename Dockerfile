@@ -1,6 +1,6 @@
 # One image for validators, observers and the `mbi` command; see docker-compose.yml.
 #
-#   docker build -t mbi-node:0.6.0 .
+#   docker build -t mbi-node:0.7.0 .
 #
 # For production, pin both base images to a digest (python:3.14-slim-trixie@sha256:...).
 ARG BASE=python:3.14-slim-trixie
@@ -78,7 +78,7 @@ ARG BASE
 ARG REVISION=unknown
 LABEL org.opencontainers.image.title="mbi-node" \
       org.opencontainers.image.description="Reference node of a permissioned proof-of-authority ledger" \
-      org.opencontainers.image.version="0.6.0" \
+      org.opencontainers.image.version="0.7.0" \
       org.opencontainers.image.revision="${REVISION}" \
       org.opencontainers.image.licenses="Apache-2.0" \
       org.opencontainers.image.base.name="${BASE}"

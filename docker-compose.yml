@@ -20,7 +20,7 @@
 # own; see docs/operating/founding.md.
 
 x-hardened: &hardened
-  image: ${MBI_IMAGE:-mbi-node:0.6.0}
+  image: ${MBI_IMAGE:-mbi-node:0.7.0}
   # The init service builds this image. Never pull it, because a third party could publish an image with this name.
   pull_policy: never
   read_only: true
