@@ -23,13 +23,12 @@ def failure_detail(transaction: Transaction, receipt: Receipt, message: str) -> 
     Args:
         transaction: The transaction.
         receipt: Its receipt, which has only the error code.
-        message: The message of the error, or an empty string if it is no longer known.
+        message: The message of the error, or a sentence that stands in for it.
     """
     if receipt.code in USED_KEY_CODES:
         # The ledger looks up the key before it checks the sender's signatures.
         return f"{message}; {UNPROVEN_SENDER}"
-    place = _describe_place(transaction, receipt)
-    return f"{message}; {place}" if message else place
+    return f"{message}; {_describe_place(transaction, receipt)}"
 
 
 def _describe_place(transaction: Transaction, receipt: Receipt) -> str:
