@@ -261,7 +261,7 @@ class NotProvableYet(Problem):
     """Proof not available yet.
 
     The data is final, but a proof needs a later block whose header includes the result. Retry after
-    the next block, which follows within seconds even on an idle network.
+    the next block, which follows within seconds. The first block of an idle chain takes longer.
     """
 
     status = 404

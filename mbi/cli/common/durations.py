@@ -50,9 +50,9 @@ class Seconds(click.ParamType[float]):
             self.fail(str(error), param, ctx)
 
     def _describe_range(self) -> str:
-        lowest = f"{self._minimum_s:g}" if self._minimum_s else "more than 0"
+        start = f"from {self._minimum_s:g}" if self._minimum_s else "above 0 and up"
         unit = "whole seconds" if self._is_whole else "seconds"
-        return f"a duration from {lowest} to {self._maximum_s:,} {unit}"
+        return f"a duration {start} to {self._maximum_s:,} {unit}"
 
     def _example(self) -> str:
         return "2m" if self._is_whole else "500ms"
