@@ -339,8 +339,8 @@ class Environment:
         if python is None:
             advice = how_to_install_python(self.platform)
             raise SetupError(
-                "could not fetch Python 3.14; try again, name one that you have with "
-                f"PYTHON=/path/to/python3.14, or {advice}"
+                "could not fetch Python 3.14 (for mirrors or certificates, see docs/platforms.md); "
+                f"try again, name one that you have with PYTHON=/path/to/python3.14, or {advice}"
             )
         return python
 
