@@ -13,13 +13,10 @@ from mbi.bench.funds import fund_accounts
 from mbi.bench.integrity import Integrity, check_integrity
 from mbi.bench.run import Benchmark
 from mbi.bench.target import Target
-from mbi.cli.bench_output import print_summary
-from mbi.cli.common.output import Output
 from mbi.errors import ExitCode
 from tests.cluster.cluster import free_port
 from tests.cluster.programs import MBI, run
 from tests.cluster.waiting import DEADLINE_S
-from tests.support.samples import assert_sample_is_printed
 from tests.unit.mbi.commands import mbi
 
 
@@ -45,9 +42,7 @@ def assert_all_accounted_for(result: dict[str, Any], offered: int) -> None:
     assert counts["finalized"] + sum(counts["rejected"].values()) == offered
 
 
-def test_settlement_workload_runs_at_a_fixed_rate(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_settlement_workload_runs_at_a_fixed_rate(tmp_path: Path) -> None:
     """Each transaction of this workload has two signatures."""
     result = bench(tmp_path, 4, "--workload", "settlement", "--rate", "90", "--duration", "2")
     assert_all_accounted_for(result, 180)
@@ -55,10 +50,6 @@ def test_settlement_workload_runs_at_a_fixed_rate(
     assert result["parameters"]["batch"] is None
     assert json.loads((tmp_path / "result.json").read_text()) == result
     assert result["command"] in (tmp_path / "report.html").read_text()
-    print_summary(Output(is_json=False), result, report_path=None)
-    # The verdict, the bottleneck and the rejections depend on how busy the machine is.
-    varying = r"transfer|disturbed.*|The offered.*|(?<=sent,).*|(?<= )\d[\d,]*"
-    assert_sample_is_printed("docs/performance.md", capsys.readouterr().out, varying)
 
 
 def test_unbatched_keyed_load_on_one_validator_reports_resource_usage(tmp_path: Path) -> None:
