@@ -28,6 +28,7 @@ from mbi.localnet.processes import (
     describe_with_log,
     run_nodes,
     state_of,
+    stop_child,
     stop_nodes,
 )
 from mbi.sdk.client import Account, Client, believe_decimals
@@ -112,8 +113,10 @@ class Devnet:
         crashed = [node for node in nodes if state_of(node) == "crashed"]
         stop_nodes(nodes)
         for node in nodes:
-            # Only the exit code reveals the crash of a node that was still exiting.
-            if node in crashed or children[node.name].poll():
+            # `stop_nodes` misses a node that is still exiting. Only the exit code shows its crash.
+            child = children[node.name]
+            stop_child(child)
+            if node in crashed or child.returncode:
                 sys.stderr.write(describe_with_log(node, "has crashed") + "\n")
 
     def key(self, name: str) -> Key:

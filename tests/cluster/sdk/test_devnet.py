@@ -8,7 +8,7 @@ import pytest
 
 from mbi.errors import UsageError
 from mbi.localnet.network import NodeEntry
-from mbi.localnet.processes import log_tail, send_signal, start_node, stop_nodes
+from mbi.localnet.processes import log_tail, process_of, send_signal, start_node, stop_nodes
 from mbi.testing import Devnet
 from node.home.config import load_config
 
@@ -33,6 +33,21 @@ def test_crash_just_before_an_error_is_shown(capsys: pytest.CaptureFixture[str])
         for use in (stopped.now, partial(stopped.key, "alice"), partial(stopped.account, "alice")):
             with pytest.raises(UsageError, match=r"inside `with Devnet\(\)"):
                 use()
+
+
+def test_node_that_is_still_exiting_is_shown(capsys, monkeypatch):
+    def crash_and_stop(nodes):
+        (node,) = nodes
+        send_signal(node, signal.SIGKILL)
+        # A process loses its command line before it has an exit code. A sleep would miss that time.
+        while process_of(node):
+            pass
+        return stop_nodes(nodes)
+
+    monkeypatch.setattr("mbi.testing.stop_nodes", crash_and_stop)
+    with Devnet():
+        pass
+    assert capsys.readouterr().err.startswith("node gov-1 has crashed; last lines of ")
 
 
 def test_only_the_crashed_node_is_shown(capsys: pytest.CaptureFixture[str]) -> None:
