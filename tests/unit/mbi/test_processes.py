@@ -138,11 +138,15 @@ def test_node_that_exits_during_startup_is_reported_with_its_log(
 
 
 @pytest.mark.usefixtures("script_owns_port")
+@pytest.mark.parametrize("paused", [False, True])
 def test_child_without_a_pid_file_is_still_stopped(
-    entry: NodeEntry, monkeypatch: pytest.MonkeyPatch
+    entry: NodeEntry, monkeypatch: pytest.MonkeyPatch, paused: bool
 ) -> None:
     use_script_as_node(monkeypatch, SLEEPS)
     with run_nodes([entry], DEADLINE_S, print) as children:
+        if paused:
+            send_signal(entry, signal.SIGSTOP)
+            wait_until(lambda: state_of(entry) == "paused")
         entry.pid_path.unlink()
     assert children["com-3"].returncode == -signal.SIGTERM
 
