@@ -1,6 +1,7 @@
 """The settings of a ``Devnet``, and the log of a crashed node, which it is about to delete."""
 
 import signal
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -35,8 +36,10 @@ def test_crash_just_before_an_error_is_shown(capsys: pytest.CaptureFixture[str])
                 use()
 
 
-def test_node_that_is_still_exiting_is_shown(capsys, monkeypatch):
-    def crash_and_stop(nodes):
+def test_node_that_is_still_exiting_is_shown(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def crash_and_stop(nodes: Sequence[NodeEntry]) -> list[str]:
         (node,) = nodes
         send_signal(node, signal.SIGKILL)
         # A process loses its command line before it has an exit code. A sleep would miss that time.
