@@ -15,7 +15,9 @@ def large_transaction(cluster: Cluster, number: int) -> bytes:
         operation("anchor_record", {"reference": reference, "document": "ab" * 32})
         for reference in references
     ]
-    return cluster.wallet().sign(anchors).wire
+    # One account's quota holds only 59 of these, and the rest would need a prompt block.
+    sender = "alice" if number % 2 else "bob"
+    return cluster.wallet(sender).sign(anchors).wire
 
 
 def test_a_node_catches_up_at_2_mbit_per_second(tmp_path: Path) -> None:
@@ -28,6 +30,7 @@ def test_a_node_catches_up_at_2_mbit_per_second(tmp_path: Path) -> None:
         cluster.start(cluster.validators)
         # These 700 KB take three seconds on the link.
         for result in first.api.submit_batch([large_transaction(cluster, n) for n in range(70)]):
+            assert result["status"] == "pending", result
             cluster.wait_final(result["id"], [first])
         height = first.api.height()
         while first.api.height() <= height + FETCH_BY_HASH_MAX:
