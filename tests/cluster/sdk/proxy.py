@@ -15,6 +15,7 @@ import msgpack
 
 from ledger.transaction import transaction_id
 from ledger.values import Digest
+from mbi.sdk.sending.posting import LONG_POLL_S_MAX
 from tests.cluster.waiting import DEADLINE_S
 
 BATCH = "/v1/transactions/batch"
@@ -54,8 +55,10 @@ class Incoming:
         """Pass the request to the node. An event stream is cut in the middle of a message."""
         node = HTTPConnection(urlsplit(self.node_url).netloc, timeout=DEADLINE_S)
         headers = {name: value for name, value in self.headers.items() if name != "Host"}
+        # After a slow block, the SDK would post its batch again and meet the rule for the next one.
+        target = self.target.replace(f"timeout={LONG_POLL_S_MAX:.2f}", "timeout=30")
         with closing(node):
-            node.request("POST" if self.body else "GET", self.target, self.body or None, headers)
+            node.request("POST" if self.body else "GET", target, self.body or None, headers)
             with node.getresponse() as response:
                 if response.headers.get_content_type() == "text/event-stream":
                     body = b""
