@@ -19,6 +19,7 @@ from tests.cluster.sdk.proxy import (
     refusing,
     reporting,
 )
+from tests.cluster.waiting import DEADLINE_S
 from tests.unit.mbi.commands import mbi as command
 
 pytestmark = pytest.mark.usefixtures("terminal")
@@ -37,6 +38,8 @@ class Scenario:
     rule: Rule = Incoming.forward
     """Answers the submissions."""
     options: str = ""
+    wait_s: float = DEADLINE_S
+    """How long the command waits for the outcome. ``--timeout`` would also limit each request."""
     payer: str = "alice"
     amount: int = 1
     paid: int = 0
@@ -125,14 +128,17 @@ SCENARIOS = {
         rf"{UNKNOWN}its status is pending after 1 s \(no quorum\){ADVICE}",
         "outcome_unknown",
         rule=reporting(status="pending", detail="no quorum", height=None),
-        options="--timeout 1",
+        wait_s=1,
         paid=1,
     ),
 }
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS.values(), ids=list(SCENARIOS))
-def test_outcome(net: Devnet, proxy: Proxy, payee: str, scenario: Scenario) -> None:
+def test_outcome(
+    net: Devnet, proxy: Proxy, payee: str, monkeypatch: pytest.MonkeyPatch, scenario: Scenario
+) -> None:
+    monkeypatch.setattr("mbi.cli.tx.submitting.WAIT_TIMEOUT_S", scenario.wait_s)
     proxy.always(BATCH, scenario.rule)
     command("keys new stranger --unencrypted --key-dir own")
     payment = f"--from {scenario.payer} --to {payee} --asset {MYR} --amount {scenario.amount}"

@@ -279,7 +279,9 @@ def test_reused_approval_pays_nothing_until_the_node_has_a_new_block(
         return with_a_new_block(net)(request)
 
     proxy.rule = stalled
-    assert "could hide a correction" in command(f"{office.second} --timeout 1", 3).err
+    with pytest.MonkeyPatch.context() as patch:  # --timeout would also limit each request.
+        patch.setattr("mbi.cli.tx.pay_run.paying.NEW_BLOCK_WAIT_S", 1)
+        assert "could hide a correction" in command(office.second, 3).err
     proxy.once(BATCH, catch_up)
     assert "which is superseded" in command(office.second, 1).err
     assert office.run.balances() == [0, 0, 0]

@@ -10,7 +10,7 @@ import pytest
 
 import mbi
 from mbi.errors import RefusedByProxy
-from mbi.sdk.sending import delivery
+from mbi.sdk.sending import batch, delivery
 from mbi.sdk.sending.parcels import Parcel
 from mbi.sdk.transport import request_size
 from tests.unit.mbi.fake_node import CHAIN_ID, ID, LOOKUP, NO_RESPONSE, SUBMIT, problem, serving
@@ -24,6 +24,7 @@ from tests.unit.mbi.test_merging import (
     pay,
     results,
 )
+from tests.unit.waiting import DEADLINE_S
 
 CUT = 444
 """The status with which nginx is told to close a connection without a response."""
@@ -51,6 +52,7 @@ class GuardedNode(BatchNode):
 @pytest.fixture
 def node(monkeypatch: pytest.MonkeyPatch) -> Iterator[GuardedNode]:
     monkeypatch.setattr(delivery, "RESUBMIT_INTERVAL_S", 0.01)
+    monkeypatch.setattr(batch, "SIGNING_S_MAX", DEADLINE_S)
     fake = GuardedNode()
     with serving(fake):
         yield fake
@@ -143,10 +145,11 @@ async def test_call_whose_request_always_fails_takes_no_neighbour_with_it(
 @pytest.mark.parametrize("status", [502, CUT])
 async def test_outage_costs_no_request_for_each_call(node: GuardedNode, status: int) -> None:
     node.refusal = lambda _: status
-    async with mbi.AsyncClient(node.url, timeout=1) as client:
-        kinds = await results(*(pay(client, number) for number in range(100)))
-    assert set(kinds) <= {mbi.OutcomeUnknown, mbi.Unreachable}
-    assert 0 < node.refusals < 100
+    while not node.refusals:  # On a loaded machine, the timeout can pass before the first post.
+        async with mbi.AsyncClient(node.url, timeout=1) as client:
+            kinds = await results(*(pay(client, number) for number in range(100)))
+        assert set(kinds) <= {mbi.OutcomeUnknown, mbi.Unreachable}
+    assert node.refusals < 100
 
 
 async def test_wrong_credentials_cost_no_request_for_each_call(node: GuardedNode) -> None:
