@@ -16,7 +16,7 @@ from mbi.localnet.activity_nodes import NodeWatcher
 from mbi.localnet.network import LocalNetwork
 
 POLL_INTERVAL_S: Final = 0.25
-"""Interval at which the command checks the nodes. Even a start that fails takes longer."""
+"""Interval at which the command checks the nodes. A start that fails sooner may get no line."""
 LAST_LINES_TIMEOUT_S: Final = 2.0
 """Longest wait for the last transactions to be read, when the command stops."""
 STATUS_STYLES: Final = {

@@ -238,8 +238,13 @@ def test_nodes_that_stop_or_return_and_a_reset_get_their_lines(tmp_path: Path) -
         os.kill(int((home / "node.pid").read_text()), signal.SIGKILL)
         wait_until("the second crash has its line", lambda: count("gov-1     stopped") == 2)
         (home / "data").rename(home / "moved")
-        mbi(f"localnet start --dir {directory}", 1)
-        assert "store_missing: " in dev.line("gov-1     error")
+
+        def is_failed_start_shown() -> bool:
+            mbi(f"localnet start --dir {directory}", 1)
+            return bool(re.search("gov-1     error .*store_missing: ", dev.errors.read_text()))
+
+        # A start can fail between two checks of the nodes. Only its own command then reports it.
+        wait_until("a failed start has its line", is_failed_start_shown)
         assert count(first["id"]) == 1
 
 

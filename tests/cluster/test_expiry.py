@@ -78,7 +78,7 @@ def test_fast_clock_on_one_node_does_not_expire_a_transaction(
     node.terminate()
     node.start(**clock.environment)
     try:
-        node.wait_ready()
+        node.wait_for("/v1/status", state="clock_wrong")
         payment = short_lived(cluster, DEADLINE_S)
         response = node.api.submit(payment.wire, WAIT_FOR_FINALITY)
         assert response.document["status"] == "finalized", response.body

@@ -83,7 +83,8 @@ def test_issuer_mints_with_the_command_line_and_the_sdk(
         )
         mbi("tx op mint --asset bank-one/MYR --to issuer --amount 1000 --from issuer --wait")
     key = Key.load(key_file, PIN.encode())
-    with Client(own_node_url(load_config(Path("bank-one/node"), {}))) as client:
+    # The commands above used this node. Another one may not have the asset yet.
+    with Client(own_node_url(load_config(Path("ministry/node"), {}))) as client:
         client.account(key).send(ops.Mint(asset="bank-one/MYR", to=key.address, amount="0.50"))
         assert client.get("/v1/assets/bank-one/MYR")["asset"]["supply"] == "100050"
 
