@@ -31,6 +31,7 @@ from mbi.localnet.processes import (
     wait_ready,
 )
 from storage.leveldb import is_in_use
+from tests.cluster.cluster import free_port
 from tests.unit.mbi.commands import mbi
 from tests.unit.mbi.fake_node import NOT_READY, FakeNode
 from tests.unit.waiting import DEADLINE_S, wait_until
@@ -232,11 +233,13 @@ def test_log_tail_returns_the_last_lines(tmp_path: Path) -> None:
 
 
 def test_taken_port_is_reported_with_an_alternative() -> None:
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        port = server.getsockname()[1]
-        taken = NodeEntry("a", "observer", None, "http://h:1025", f"h:{port}")
-        with pytest.raises(UsageError, match=rf"port {port} on .* --port {port + 2000}"):
-            require_free_ports([taken])
+    port = free_port(1)
+    taken = NodeEntry("a", "observer", None, f"http://h:{port + 1}", f"h:{port}")
+    with (
+        socket.create_server(("127.0.0.1", port)),
+        pytest.raises(UsageError, match=rf"port {port} on .* --port {port + 2000}"),
+    ):
+        require_free_ports([taken])
     require_free_ports([taken])
 
 
