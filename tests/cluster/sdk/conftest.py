@@ -20,6 +20,7 @@ Connect = Callable[..., mbi.Client]
 
 @pytest.fixture(scope="session")
 def net() -> Iterator[Devnet]:
+    """The shared network. Do not move its clock, because some tests sign with the real time."""
     with Devnet() as devnet:
         yield devnet
 
