@@ -169,13 +169,12 @@ def test_nobody_pays_twice_and_a_wiped_validator_returns_from_a_snapshot(tmp_pat
         # No peer can provide the chain from the genesis any more.
         wiped.kill()
         wiped.rejoin()
-        # A peer that connects later might have the blocks, so the node would briefly try again.
-        wait_until("all peers are connected", lambda: len(wiped.connected()) == 3)
+        # The node briefly tries again on each new connection, so its state can change back.
+        wiped.wait_for("/v1/status", state="needs_snapshot")
         wait_until(
             "the node asks for a snapshot",
             lambda: "needs a snapshot" in wiped.why_not_ready("history"),
         )
-        assert wiped.api.status()["state"] == "needs_snapshot"
         wiped.kill()
 
         shutil.rmtree(wiped.home / "data")
