@@ -21,7 +21,11 @@ export async function startProxy(context, target) {
   /** Send a request on to the node. `onResponse` can replace the relaying of the response. */
   function pass(request, response, onResponse) {
     const { method, headers } = request;
-    const upstream = forward(proxy.target + request.url, { method, headers, agent: false });
+    // `send` lets the node hold a batch for 2 s at most. A test that replaces or drops the response
+    // needs the transactions to be final by then, however slow their block is.
+    const isBatch = request.url.startsWith("/v1/transactions/batch");
+    const path = onResponse && isBatch ? request.url.replace(/timeout=[\d.]+/, "timeout=30") : request.url;
+    const upstream = forward(proxy.target + path, { method, headers, agent: false });
     const relay = (reply) => reply.pipe(response.writeHead(reply.statusCode, reply.headers));
     upstream.on("response", onResponse ?? relay);
     upstream.on("error", () => response.headersSent || badGateway(request, response));
