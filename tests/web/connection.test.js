@@ -15,7 +15,6 @@ import {
   pageErrors,
   waitForText,
 } from "./browser.js";
-import { findFreePort } from "./localnet.js";
 import { badGateway, startProxy } from "./proxy.js";
 
 after(closeBrowser);
@@ -27,8 +26,7 @@ async function pay(url, [sender, recipient], amount) {
 
 /** Start a network of one validator. Networks with the same seed have the same chain id. */
 async function startNetwork(context, seed) {
-  const port = findFreePort(1);
-  const options = ["--validators", "1", "--observers", "0", "--port", port, "--seed", seed];
+  const options = ["--validators", "1", "--observers", "0", "--port", "0", "--seed", seed];
   const child = spawn(process.env.MBI, ["--json", "dev", "--empty", ...options]);
   context.after(() => child.kill() && once(child, "exit"));
   let output = "";
