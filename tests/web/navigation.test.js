@@ -74,7 +74,7 @@ for (const [path, listPath] of Object.entries(LIVE_LISTS)) {
 }
 
 test("a list that appears under a resting pointer does not hold still", async () => {
-  const page = await openPage(nodeUrl);
+  const page = await openPage(`${nodeUrl}/transactions`); // On the overview, late cards move the list.
   await page.evaluate(stopClock);
   await page.locator(".transactions .row-link").first().click();
   await page.getByText("Final", { exact: true }).waitFor();

@@ -10,7 +10,7 @@ import { assertPrintable, closeBrowser, keyDirectory, nodeUrl, openPage, pageErr
 
 after(closeBrowser);
 
-/** Interrupt a benchmark at its first progress line under load, and return the report's URL. */
+/** Interrupt a benchmark once it has run long enough for charts, and return the report's URL. */
 async function interruptedReport() {
   const directory = join(dirname(process.env.NETWORK), "report");
   const load = ["--rate", "20", "--duration", "300", "--accounts", "10"];
@@ -19,7 +19,7 @@ async function interruptedReport() {
     stdio: ["ignore", "ignore", "pipe"],
   });
   bench.stderr.on("data", (text) => {
-    if (!bench.killed && /\d s: [1-9]\d* succeeded/.test(text)) bench.kill("SIGINT");
+    if (!bench.killed && /\b([3-9]|\d\d+) s: [1-9]\d* succeeded/.test(text)) bench.kill("SIGINT");
   });
   await once(bench, "close");
   assert.equal(JSON.parse(readFileSync(join(directory, "result.json"))).verdict, "interrupted");
