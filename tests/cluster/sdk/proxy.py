@@ -19,6 +19,8 @@ from mbi.sdk.sending.posting import LONG_POLL_S_MAX
 from tests.cluster.waiting import DEADLINE_S
 
 BATCH = "/v1/transactions/batch"
+LONG_POLL_S = 8
+"""How long the node may hold a batch. A command gives up on the request a few seconds later."""
 
 
 @dataclass
@@ -56,7 +58,7 @@ class Incoming:
         node = HTTPConnection(urlsplit(self.node_url).netloc, timeout=DEADLINE_S)
         headers = {name: value for name, value in self.headers.items() if name != "Host"}
         # After a slow block, the SDK would post its batch again and meet the rule for the next one.
-        target = self.target.replace(f"timeout={LONG_POLL_S_MAX:.2f}", "timeout=30")
+        target = self.target.replace(f"timeout={LONG_POLL_S_MAX:.2f}", f"timeout={LONG_POLL_S}")
         with closing(node):
             node.request("POST" if self.body else "GET", target, self.body or None, headers)
             with node.getresponse() as response:
