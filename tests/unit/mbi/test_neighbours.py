@@ -145,11 +145,13 @@ async def test_call_whose_request_always_fails_takes_no_neighbour_with_it(
 @pytest.mark.parametrize("status", [502, CUT])
 async def test_outage_costs_no_request_for_each_call(node: GuardedNode, status: int) -> None:
     node.refusal = lambda _: status
-    while not node.refusals:  # On a loaded machine, the timeout can pass before the first post.
+    for _ in range(5):  # On a loaded machine, the timeout can pass before the first post.
         async with mbi.AsyncClient(node.url, timeout=1) as client:
             kinds = await results(*(pay(client, number) for number in range(100)))
         assert set(kinds) <= {mbi.OutcomeUnknown, mbi.Unreachable}
-    assert node.refusals < 100
+        if node.refusals:
+            break
+    assert 0 < node.refusals < 100
 
 
 async def test_wrong_credentials_cost_no_request_for_each_call(node: GuardedNode) -> None:
