@@ -82,6 +82,8 @@ async def test_a_server_without_a_valid_certificate_receives_no_hello(lab: Lab, 
     server = await asyncio.start_server(listen, "127.0.0.1", 0, ssl=context)
     port = server.sockets[0].getsockname()[1]
     peer = PeerConfig("two", listed.node_id, "127.0.0.1", port)
+    # The server could accept another dial as the test ends, and uvloop would then hang on closing.
+    lab.set_limits(backoff_first_s=NEVER_S)
     node = lab.start(lab.issue("one"), [peer])
     expected = "dial_failed" if kind == "TLS 1.2" else "identity_mismatch"
     await until(lambda: node.peer(listed.node_id).last_error == expected)
