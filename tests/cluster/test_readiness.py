@@ -134,6 +134,7 @@ def test_a_bank_layout_and_a_validator_with_its_previous_key(tmp_path: Path) -> 
 
         for node in (own, far):
             node.wait_for("/v1/consensus", not_voting=[restored.name], missing=[], reason=None)
+        reason = ""
         for _ in range(5):  # The timeout also applies to each request, which may be slow.
             reason = mbi(f"{can_stop} --timeout 1", ExitCode.UNREACHABLE).err
             if "did not respond" not in reason:
