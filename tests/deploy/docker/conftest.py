@@ -48,7 +48,8 @@ def network(shared_network: ComposeNetwork) -> ComposeNetwork:
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, Any]:
     """Add the nodes' last log lines to the report of a failed test."""
     report = yield
-    used = getattr(item, "funcargs", {}).get("network")
-    if report.failed and isinstance(used, ComposeNetwork):
-        report.sections.append(("nodes", used.compose("logs", "--no-color", "--tail", "20")))
+    if report.failed:
+        fixtures = getattr(item, "funcargs", {}).values()
+        for used in {each for each in fixtures if isinstance(each, ComposeNetwork)}:
+            report.sections.append((used.name, used.compose("logs", "--no-color", "--tail", "20")))
     return report

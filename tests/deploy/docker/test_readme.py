@@ -34,8 +34,8 @@ def blocks(page: str, heading: str) -> list[str]:
 class Shell:
     """Runs README commands in a clone, under a separate Compose project name."""
 
-    def __init__(self, directory: Path, network: ComposeNetwork) -> None:
-        self.directory = directory
+    def __init__(self, network: ComposeNetwork) -> None:
+        self.directory = network.directory
         self.network = network
 
     def __call__(self, command: str) -> str:
@@ -47,15 +47,15 @@ class Shell:
 
 
 @pytest.fixture
-def shell(image: None, tmp_path: Path) -> Iterator[Shell]:
-    """A shell in a clone as Git for Windows makes it. The build reuses Docker's cached layers."""
+def cloned(image: None, tmp_path: Path) -> Iterator[ComposeNetwork]:
+    """The network of a clone as Git for Windows makes it. Its build reuses the cached layers."""
     clone = tmp_path / "clone"
     windows = ("--config", "core.symlinks=false", "--config", "core.autocrlf=true")
     run("git", "clone", "--quiet", "--no-hardlinks", *windows, str(ROOT), str(clone))
     os.chown(clone, OWNER, -1)
     network = ComposeNetwork(f"mbi-readme-{os.getpid()}", directory=clone)
     try:
-        yield Shell(clone, network)
+        yield network
     finally:
         network.down()
 
@@ -67,13 +67,14 @@ def identifier_of(text: str) -> str:
     return found[0]
 
 
-def test_readme_commands_work_as_described(shell: Shell) -> None:
+def test_readme_commands_work_as_described(cloned: ComposeNetwork) -> None:
     """The network survives one stopped validator, halts with two, resumes, and is removed."""
     up, ready, send = "".join(blocks("README.md", "Docker Compose")).splitlines()
     faults, post_payment = blocks(GUIDE, "Rehearsing faults")
     tools = "".join(blocks(GUIDE, "Using the network")).splitlines()
     stop_one, again, stop_two, show_missing, start, resumed = faults.splitlines()
     new_account, pay, statement, bench, down = tools
+    shell = Shell(cloned)
     network = shell.network
     shell(up)
     assert json.loads(shell(ready))["ready"] is True
