@@ -88,7 +88,8 @@ test("a pasted line lists all its ids, addresses and blocks, however long it is"
   for (const gap of [" ", padding]) {
     await enter(`${bob.address}${gap}got ${id} at "height": ${height}, not in block 999,999`);
     await page.getByText("This node has no block 999,999.").waitFor();
-    assert.deepEqual(await options.locator(".asset").allInnerTexts(), [bob.address, id, `Block ${height}`]);
+    const expected = [bob.address, id, `Block ${height.toLocaleString("en")}`];
+    assert.deepEqual(await options.locator(".asset").allInnerTexts(), expected);
     assert.equal(page.url(), `${nodeUrl}/blocks`, "the user has to choose");
   }
 
