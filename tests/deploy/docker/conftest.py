@@ -1,6 +1,7 @@
 """Fixtures that share one Compose network. Without Docker the tests fail with a reason."""
 
 import os
+import subprocess
 from collections.abc import Generator, Iterator
 from typing import Any
 
@@ -21,11 +22,9 @@ def image() -> None:
 
 @pytest.fixture(scope="session")
 def shared_network(image: None) -> Iterator[ComposeNetwork]:
-    """Four validators and an observer in containers."""
+    """Four validators and an observer in containers, which the fixture ``network`` starts."""
     network = ComposeNetwork(f"mbi-test-{os.getpid()}")
     try:
-        network.up()
-        wait_until("the observer is ready", lambda: network.get("/readyz").status == 200)
         yield network
     finally:
         network.down()
@@ -51,5 +50,10 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, Any]:
     if report.failed:
         fixtures = getattr(item, "funcargs", {}).values()
         for used in {each for each in fixtures if isinstance(each, ComposeNetwork)}:
-            report.sections.append((used.name, used.compose("logs", "--no-color", "--tail", "20")))
+            try:
+                logs = used.compose("logs", "--no-color", "--tail", "20")
+            except (AssertionError, subprocess.TimeoutExpired) as error:
+                # An error in this hook would end the run and hide the test's own failure.
+                logs = f"The logs are not available: {error}"
+            report.sections.append((used.name, logs))
     return report
